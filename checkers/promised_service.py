@@ -28,7 +28,7 @@ from splitbrain.checkers._common.absences import Absence, PromisedAbsences, list
 from splitbrain.checkers._common.outages import Outage, OutageFinder
 from splitbrain.checkers.service_account import ERROR, get_service_account
 from splitbrain.harness.history import History
-from splitbrain.harness.systems.availability import TARGETS, AvailabilityPromise
+from splitbrain.harness.systems.availability import TARGETS, TESTED_ENTRIES, AvailabilityPromise
 from splitbrain.harness.systems.options import Options
 from splitbrain.harness.verdict import MISSED_DEADLINE, OUTAGE_PROVEN_AT, TESTED, UNTESTED, Evidence, Verdict
 
@@ -71,13 +71,14 @@ class PromisedService:
         broken = [one for one in judged if one.status == "broken"]
         if suspects := broken or [one for one in judged if one.status == "doubtful"]:
             evidence = [self._build_evidence(history, one) for one in suspects[:_EVIDENCE_MAX]]
+            tested = {TESTED_ENTRIES: _list_entries(judged, "kept", "broken")}
             return Verdict(
                 checker=self.name,
                 valid="invalid" if broken else "unknown",
                 outcome="liveness",
                 summary=evidence[0].summary,
                 evidence=evidence,
-                details={OUTAGE_PROVEN_AT: evidence[0].details["until"]} if broken else {},
+                details={OUTAGE_PROVEN_AT: evidence[0].details["until"], **tested} if broken else {},
             )
         details: dict[str, Any] = {}
         summary = "No fault tested the promise to serve during faults."
@@ -92,6 +93,7 @@ class PromisedService:
                 f"During {faults}, the rest served within the promised {self.promise.within_seconds:g} s."
             )
             details[TESTED] = summary
+            details[TESTED_ENTRIES] = _list_entries(judged, "kept")
         has_faults = len(get_service_account(history).periods) > 1
         if has_faults and (gaps := self._describe_gaps(promised, judged)):
             details[UNTESTED] = gaps
@@ -205,3 +207,7 @@ class PromisedService:
                 why = f"it is not judged after the fault {promised.last_fault.kind}"
             gaps.append(f"Service without {' or '.join(unseen)}: {why}.")
         return gaps
+
+
+def _list_entries(judged: Sequence[JudgedAbsence], *statuses: Status) -> list[str]:
+    return sorted({entry for one in judged if one.status in statuses for entry in one.absence.entries})

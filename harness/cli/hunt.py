@@ -6,17 +6,19 @@ import argparse
 import signal
 import sys
 import time
-from contextlib import closing
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness.cli import machine_output, night
-from splitbrain.harness.cli._output import INTERRUPTED, CommandError, print_error, print_line
+from splitbrain.harness.cli._ending import conclude, read_night_view, run_to_end
+from splitbrain.harness.cli._output import CommandError, print_line
 from splitbrain.harness.cli._trust import add_trust_option
 from splitbrain.harness.night import plan
 from splitbrain.harness.night.creation import read_kept_failures
 from splitbrain.harness.night.plan import PlanError
+from splitbrain.harness.night.start import explain_failed_start
 from splitbrain.harness.options import (
     add_option_groups,
     list_non_default_arguments,
@@ -24,7 +26,7 @@ from splitbrain.harness.options import (
     resolve,
 )
 from splitbrain.harness.options.numbers import parse_count
-from splitbrain.harness.store import EXIT_CODES, FAILED, StoreError
+from splitbrain.harness.store import StoreError
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store.checklist import MODES
 from splitbrain.harness.store.fallback import format_fallback_notices
@@ -76,18 +78,16 @@ def _run_hunt_command(options: argparse.Namespace) -> int:
         print_line("Preparing the hunt. Its budget begins once the system and its world are checked.")
     with night.open_worker_pool(options) as machines:
         try:
-            writer, space = (
-                _open_hunt_to_resume(root, options) if options.resume else _create_hunt(root, options)
-            )
+            with explain_failed_start(root):
+                writer, space = (_open_hunt_to_resume if options.resume else _create_hunt)(root, options)
         except (StoreError, TrustRequired, SetupError) as error:
             raise CommandError(str(error)) from error
         signal.signal(signal.SIGTERM, night.interrupt_on_sigterm)
-        with closing(writer):
-            code = _run_hunt_and_print_summary(writer, space, root, machines, began)
-    if options.json:
-        machine_output.add_night(options.document, writer.record, root)
-        night.add_failures(options.document, root, writer.folder)
-    return code
+        run = partial(_run_hunt, writer, space, root, machines, began)
+        hint = partial(night.format_resume_hint, "hunt", root, partial(_check_hunt_is_trusted, writer))
+        end = run_to_end(run, writer, root, hint)
+    _print_summary(writer, root, has_ended_early=end is not None)
+    return conclude(options, writer, root, read_night_view(root, writer.folder), end)
 
 
 def _create_hunt(root: Path, options: argparse.Namespace) -> tuple[NightRecordWriter, TrialSpace]:
@@ -159,43 +159,25 @@ def _check_hunt_is_trusted(writer: NightRecordWriter) -> None:
     )
 
 
-def _format_resume_hint(writer: NightRecordWriter, root: Path) -> str:
-    return night.format_resume_hint("hunt", root, lambda: _check_hunt_is_trusted(writer))
-
-
-def _run_hunt_and_print_summary(
+def _run_hunt(
     writer: NightRecordWriter, space: TrialSpace, root: Path, machines: WorkerPool, began: float
-) -> int:
+) -> None:
     from splitbrain.harness.hunt import session
-    from splitbrain.harness.hunt.obstacles import HuntAborted
     from splitbrain.harness.hunt.space import build_placeholder_trials
-    from splitbrain.harness.index.hunt import summarize
 
     night.print_world_warnings(build_placeholder_trials(space.fixed), root)
-    stopped: tuple[str, int] | None = None
-    try:
-        session.run_hunt(writer, space, root, machines, print_line, began)
-    except KeyboardInterrupt:
-        stopped = f"stopped by Ctrl-C: {_format_resume_hint(writer, root)}", INTERRUPTED
-    except StoreError as error:
-        stopped = f"{error}; {_format_resume_hint(writer, root)}", EXIT_CODES["setup failed"]
-    except (HuntAborted, PlanError) as error:
-        stopped = str(error), EXIT_CODES["setup failed"]
+    session.run_hunt(writer, space, root, machines, print_line, began)
+
+
+def _print_summary(writer: NightRecordWriter, root: Path, *, has_ended_early: bool) -> None:
+    from splitbrain.harness.hunt import session
+    from splitbrain.harness.index.hunt import summarize
+
     summary = summarize(writer.record)
-    if stopped is None or summary.conclusive_trial_count or summary.ended_waits:
-        for line in [
-            *session.format_hunt_summary(writer.record, root),
-            f"Index: {writer.folder / 'index.html'}",
-        ]:
+    if not has_ended_early or summary.conclusive_trial_count or summary.ended_waits:
+        for line in session.format_hunt_summary(writer.record, root):
             print_line(line)
+        print_line(f"Index: {writer.folder / 'index.html'}")
     is_out_of_time = all(entry.reason_code == record.OUT_OF_TIME for entry in writer.record.entries)
-    if stopped is None and is_out_of_time and not summary.ended_waits:
+    if not has_ended_early and is_out_of_time and not summary.ended_waits:
         print_line("The budget is too short for one trial: raise --budget.")
-    if stopped is None:
-        return EXIT_CODES[summary.outcome]
-    message, code = stopped
-    if code != INTERRUPTED and summary.outcome in FAILED:
-        code = EXIT_CODES[summary.outcome]  # a failure that was found matters more than the early end
-    for line in f"splitbrain hunt: {message}".splitlines():
-        print_error(line)
-    return code

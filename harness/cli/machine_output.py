@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from splitbrain.harness.index.checklist import ChecklistTable
     from splitbrain.harness.index.listing import ListedFailure, Sighting
     from splitbrain.harness.index.view import NightView
+    from splitbrain.harness.judge.nights import NightJudgement
     from splitbrain.harness.store import Results
     from splitbrain.harness.store.night import NightRecord
 
@@ -148,6 +149,23 @@ def add_failures(
     ]
 
 
+def add_judgement(document: Document, judgement: NightJudgement, root: Path, *, is_lone_hunt: bool) -> None:
+    """Add the outcome of the night or hunt that has just run, and its reasons."""
+    from splitbrain.harness.index.reasons import describe_reason
+
+    document["outcome"] = judgement.outcome
+    document["reasons"] = [
+        {
+            **{name: getattr(reason, name) for name in ("code", "outcome", "names")},
+            "text": describe_reason(reason, is_lone_hunt=is_lone_hunt),
+            "hunt": reason.hunt or None,
+            "run": reason.run and root / reason.run,
+            "command": reason.entry and reason.entry.command,
+        }
+        for reason in judgement.reasons
+    ]
+
+
 def _describe_checklist(table: ChecklistTable, root: Path) -> Document:
     cells = [
         {
@@ -169,6 +187,7 @@ def add_night(document: Document, record: NightRecord, root: Path) -> None:
     from splitbrain.harness.index.hunt import summarize
     from splitbrain.harness.index.hunt_doubts import explain_missing_verdict
     from splitbrain.harness.index.remarks import list_findings
+    from splitbrain.harness.judge.nights import judge_night
     from splitbrain.harness.options.stored import suggest_trust_flag
     from splitbrain.harness.store.former_names import get_symptom_name
 
@@ -176,7 +195,6 @@ def add_night(document: Document, record: NightRecord, root: Path) -> None:
     if record.hunt is not None:
         summary = summarize(record)
         names = (
-            "outcome",
             "headline",
             "untried_promises",
             "untried_faults",
@@ -186,6 +204,7 @@ def add_night(document: Document, record: NightRecord, root: Path) -> None:
         )
         tallies = ("outcomes", "faults", "tried", "gaps", "images")
         hunt = {name: getattr(summary, name) for name in (*names, *tallies)}
+        hunt["outcome"] = judge_night([record]).outcome
         fields = ("title", "evidence", "reruns", "repeats", "without_faults")
         trials = (run.trial for entry in record.entries for run in entry.runs if run.trial)
         words = {key: former for trial in trials for key, former in trial.symptom_names.items()}

@@ -1,6 +1,6 @@
 """`splitbrain night`: runs a plan, or resumes an interrupted night.
 
-The exit code is that of `splitbrain check` for the most severe outcome, or 130 after Ctrl-C.
+The exit code is that of `splitbrain check` for the outcome of `harness.judge.nights`, or 130 after Ctrl-C.
 docs/how-to/nightly.md lists the codes.
 """
 
@@ -20,29 +20,35 @@ from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness import trust
 from splitbrain.harness.cli import machine_output
-from splitbrain.harness.cli._output import INTERRUPTED, CommandError, print_error, print_line
+from splitbrain.harness.cli._ending import (
+    add_records,
+    conclude,
+    list_trust_flags,
+    read_night_view,
+    run_to_end,
+)
+from splitbrain.harness.cli._output import INTERRUPTED as INTERRUPTED
 from splitbrain.harness.cli._output import USAGE_ERROR as USAGE_ERROR
+from splitbrain.harness.cli._output import CommandError, print_line
 from splitbrain.harness.cli._trust import add_trust_option
 from splitbrain.harness.night import plan
 from splitbrain.harness.night.creation import create_night_record
 from splitbrain.harness.night.creation import plan_night as plan_night
 from splitbrain.harness.night.plan import PlanError
-from splitbrain.harness.night.start import explain_failed_start, publish_night
+from splitbrain.harness.night.start import explain_failed_start
 from splitbrain.harness.options import RunOptions, add_option_groups, read_options, resolve, stored
 from splitbrain.harness.options.fault_plans import describe_with_plan_line
 from splitbrain.harness.options.numbers import parse_count
-from splitbrain.harness.store import EXIT_CODES, KEPT, Outcome, StoreError
+from splitbrain.harness.store import KEPT, StoreError
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store.fallback import format_fallback_notices
 from splitbrain.harness.store.location import find_default_store
 from splitbrain.harness.store.night import EntryRecord, NightRecord, NightRecordWriter
-from splitbrain.harness.store.run_directory import CRASH_IMAGE
 from splitbrain.harness.trust import TrustRequired
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.world import WorldWithWarnings
 
 if TYPE_CHECKING:
-    from splitbrain.harness.index.listing import ListedFailure
     from splitbrain.harness.index.view import NightView
     from splitbrain.harness.night.scheduler import Scheduler
     from splitbrain.harness.workers.pool import WorkerPool
@@ -134,21 +140,20 @@ def _list_or_run_night(options: argparse.Namespace, resources: ExitStack) -> int
     except (StoreError, TrustRequired) as error:
         raise CommandError(str(error)) from error
     signal.signal(signal.SIGTERM, interrupt_on_sigterm)
+    run_hunts = partial(
+        nightly.run_unfinished_hunts, writer, root, machines, print_line, is_local=options.on is None
+    )
+    hint = partial(format_resume_hint, "night", root, partial(_check_night_is_trusted, writer))
     try:
-        run_hunts = partial(
-            nightly.run_unfinished_hunts, writer, root, machines, print_line, is_local=options.on is None
-        )
-        return _run_night_and_print_outcomes(scheduler, writer, root, run_hunts)
-    finally:
-        writer.close()
-        if writer.record.finished is None:  # a hunt's last update shows the night as running
-            publish_night(root)
-        for one in (
-            [*map(record.read, record.list_hunts(writer.folder)), writer.record] if options.json else ()
-        ):
-            machine_output.add_night(options.document, one, root)
+        ending = run_to_end(partial(_run_night, scheduler, writer, root, run_hunts), writer, root, hint)
+    except Exception:  # such as the loss of a Dask cluster
         if options.json:
-            add_failures(options.document, root, writer.folder)
+            add_records(options.document, writer, root)
+        raise
+    view = read_night_view(root, writer.folder)
+    if view is not None:
+        _print_summary(view, writer.folder)
+    return conclude(options, writer, root, view, ending)
 
 
 def _open_night(
@@ -258,83 +263,35 @@ def _check_night_is_trusted(writer: NightRecordWriter) -> None:
     check_entries_are_trusted(writer, [*writer.record.entries, *nightly.iter_remaining_hunt_trials(writer)])
 
 
-def _format_night_resume_hint(writer: NightRecordWriter, root: Path) -> str:
-    return format_resume_hint("night", root, lambda: _check_night_is_trusted(writer))
-
-
-def _run_night_and_print_outcomes(
-    scheduler: Scheduler, writer: NightRecordWriter, root: Path, run_hunts: Callable[[], list[Outcome]]
-) -> int:
+def _run_night(
+    scheduler: Scheduler, writer: NightRecordWriter, root: Path, run_hunts: Callable[[], None]
+) -> None:
     from splitbrain.harness.report.formatting import pluralize
-    from splitbrain.harness.run.checking import pick_most_severe_outcome
 
     entries = scheduler.record.entries
     planned = f"{pluralize(len(entries), 'run')} planned" if entries else "Only hunts planned"
     print_line(f"{planned}, {scheduler.compute_remaining_seconds() / 60:.0f} min: {writer.folder}")
     _print_fallback_notices([scheduler.record])
-    try:
-        publish_night(root)
-        of_hunts = run_hunts()
-        for entry in scheduler.run_entries():
-            # The summary counts these, which may be hundreds.
-            if (entry.state, entry.reason_code) != ("skipped", record.OUT_OF_TIME):
-                print_line(format_entry_outcome(entry))
-    except KeyboardInterrupt:
-        _print_summary(root, writer.folder)
-        print_error(f"stopped by Ctrl-C: {_format_night_resume_hint(writer, root)}")
-        return INTERRUPTED
-    except StoreError as error:
-        raise CommandError(
-            f"{error}; {_format_night_resume_hint(writer, root)}", EXIT_CODES["setup failed"]
-        ) from error
-    records = [scheduler.record, *record.read_hunts(writer.folder)]
-    _print_summary(root, writer.folder)
-    _print_fallback_notices(records)
-    missing = record.find_missing_world(records)
-    if not of_hunts and all(outcome == "setup failed" for entry in entries for outcome in entry.outcomes):
-        print_line(f"Nothing was tested: {_explain_untested_night(records)}")
-    elif missing is not None:
-        print_line(f"No real process was tested: every run in the {missing.world} world was skipped.")
-    outcomes = [*of_hunts, *(outcome for entry in entries for outcome in entry.failures)]
-    has_verdict = of_hunts or any(entry.outcomes for entry in entries)
-    if not has_verdict or missing is not None or any(entry.state == "interrupted" for entry in entries):
-        outcomes.append("unknown")
-    return EXIT_CODES[pick_most_severe_outcome(["valid", *outcomes])]
+    run_hunts()
+    for entry in scheduler.run_entries():
+        # The summary counts these, which may be hundreds.
+        if (entry.state, entry.reason_code) != ("skipped", record.OUT_OF_TIME):
+            print_line(format_entry_outcome(entry))
 
 
-def _print_summary(root: Path, folder: Path) -> None:
+def _print_summary(view: NightView, folder: Path) -> None:
     from splitbrain.harness.index.night_summary import format_night_summary
 
-    if view := _read_night_view(root, folder):
-        summary = format_night_summary(view, partial(_list_trust_flags, view))
-        for line in ["", *summary, "", f"Index: {folder / 'index.html'}"]:
-            print_line(line)
+    summary = format_night_summary(view, partial(list_trust_flags, view))
+    for line in ["", *summary, "", f"Index: {folder / 'index.html'}"]:
+        print_line(line)
+    _print_fallback_notices(view.records)
 
 
 def add_failures(document: machine_output.Document, root: Path, folder: Path) -> None:
     """Add the list of failures of the night or hunt in `folder` to the output of `--json`."""
-    if view := _read_night_view(root, folder):
-        machine_output.add_failures(document, view, partial(_list_trust_flags, view))
-
-
-def _list_trust_flags(view: NightView, failure: ListedFailure) -> list[str]:
-    """Return the flags for commands on a failure of the user's own night."""
-    directory = view.store.root / failure.main.run
-    if (directory / CRASH_IMAGE).exists():
-        return ["--trust"]
-    for entry in (entry for night in view.records for entry in night.entries):
-        if any(run.folder == failure.main.run for run in entry.runs):
-            return stored.suggest_trust_flag(directory, entry.command)
-    return []
-
-
-def _read_night_view(root: Path, folder: Path) -> NightView | None:
-    from splitbrain.harness.index.nights import read_store
-    from splitbrain.harness.index.view import build_night_view
-
-    with suppress(StoreError, OSError):  # updating the index has reported it, and the exit code must survive
-        return build_night_view(read_store(root), folder.name)
-    return None
+    if view := read_night_view(root, folder):
+        machine_output.add_failures(document, view, partial(list_trust_flags, view))
 
 
 def _print_fallback_notices(records: Iterable[NightRecord]) -> None:
@@ -377,10 +334,3 @@ def _format_scheduling_reason(entry: EntryRecord) -> str:
     if entry.state == "skipped":
         return f"(skipped: {entry.reason})"
     return f"({entry.because})" if entry.because else ""
-
-
-def _explain_untested_night(records: Iterable[NightRecord]) -> str:
-    entries = (entry for night in records for entry in night.entries)
-    if all(entry.reason_code == record.OUT_OF_TIME for entry in entries):
-        return "no run fitted into its budget. Raise `budget` in the night file."
-    return "every run was skipped, interrupted or could not be set up."

@@ -18,9 +18,10 @@ from splitbrain.harness.index.hunt import summarize
 from splitbrain.harness.night.creation import read_kept_failures
 from splitbrain.harness.night.plan import Plan, PlanError
 from splitbrain.harness.night.scheduler import is_resumable
+from splitbrain.harness.night.work import classify_missing_dependency
 from splitbrain.harness.options import WrongOption, parse_run_options
 from splitbrain.harness.registry import UnknownName
-from splitbrain.harness.store import Outcome, night
+from splitbrain.harness.store import night
 from splitbrain.harness.store.night import EntryRecord, NightRecord, NightRecordWriter
 from splitbrain.harness.workers.pool import WorkerPool
 from splitbrain.harness.worlds import SetupError
@@ -60,13 +61,11 @@ def run_unfinished_hunts(
     print_line: Callable[[str], None],
     *,
     is_local: bool,
-) -> list[Outcome]:
-    """Run the night's unfinished hunts, and return the outcome of each hunt that ran a trial.
+) -> None:
+    """Run the night's unfinished hunts. Raises StoreError and KeyboardInterrupt.
 
-    For a hunt that had to stop early, the result also has "setup failed". That hunt stays unfinished, so a
-    resumed night tries it again. Raises StoreError and KeyboardInterrupt.
+    A hunt that had to give up stays unfinished, so that a resumed night tries it again.
     """
-    outcomes: list[Outcome] = []
     if writer.is_resumed:
         _read_kept_failures_again(writer)
     for directory in night.list_hunts(writer.folder):
@@ -80,11 +79,6 @@ def run_unfinished_hunts(
                 finally:
                     writer.record.spent_seconds += record.spent_seconds - spent_before
                     writer.save()
-            if _has_started_any_trial(record):
-                outcomes.append(summarize(record).outcome)
-            if record.finished is None:
-                outcomes.append("setup failed")
-    return outcomes
 
 
 def _read_kept_failures_again(writer: NightRecordWriter) -> None:
@@ -95,10 +89,6 @@ def _read_kept_failures_again(writer: NightRecordWriter) -> None:
                 trials = build_placeholder_trials(hunt.record.hunt.options)
                 hunt.record.kept = read_kept_failures(trial.system for trial in trials)
                 hunt.save()
-
-
-def _has_started_any_trial(record: NightRecord) -> bool:
-    return any(entry.state != "skipped" for entry in record.entries)
 
 
 def _run_hunt(
@@ -112,13 +102,13 @@ def _run_hunt(
     record, hunt = writer.record, writer.record.hunt
     if hunt is None:
         raise store.StoreError(f"{writer.folder}: this is not the record of a hunt")
+    space = None
     try:
-        session.run_hunt(
-            writer, build_trial_space(hunt.options, is_local=is_local), root, machines, print_line
-        )
+        space = build_trial_space(hunt.options, is_local=is_local)
+        session.run_hunt(writer, space, root, machines, print_line)
     except (HuntAborted, PlanError, WrongOption, UnknownName, SetupError) as error:
         print_line(f"The hunt of {format_hunt_options(record)} cannot go on: {error}")
-        if not record.entries:  # as for a run, a system that is not installed does not fail the night
+        if not record.entries:
             given = parse_run_options(hunt.options, "hunt")
             names: dict[str, Any] = {
                 "system": given.system,
@@ -126,8 +116,10 @@ def _run_hunt(
                 "workload": given.workload or "all",
                 "nemesis": given.nemesis if "nemesis" in given.given else "all",
             }
-            record.entries.append(EntryRecord(**names, seed=hunt.seed, state="skipped", reason=str(error)))
-        if not _has_started_any_trial(record):
+            entry = EntryRecord(**names, seed=hunt.seed, state="skipped", reason=str(error))
+            entry.reason_code = night.CANNOT_START if space else classify_missing_dependency(given)
+            record.entries.append(entry)
+        if all(entry.state == "skipped" for entry in record.entries):
             record.finished = store.format_current_time()
         writer.save()
         if not summarize(record).conclusive_trial_count:

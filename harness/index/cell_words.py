@@ -31,7 +31,9 @@ def describe_service(impact: Impact) -> str:
     during, after, back_seconds = impact.during, impact.after, impact.back_seconds
     if not impact.has_returned:
         return "service did not return"
-    if not impact.requests:
+    if after and not during and after.requests > _FEW and not after.is_partial and back_seconds:
+        return f"requests {_PREDICATES[after.symptom]}, back in {format_seconds(back_seconds)}"
+    if not (impact.requests or after):
         return "no request was sent during the fault"
     if during and during.seconds is None:
         text = _describe_requests(during)

@@ -26,8 +26,15 @@ from splitbrain.harness.index.failures import format_duration as format_duration
 from splitbrain.harness.index.hunt_doubts import HuntDoubt, list_hunt_doubts
 from splitbrain.harness.index.listing import build_hunt_failure, list_portability_findings
 from splitbrain.harness.index.problems import list_problems
+from splitbrain.harness.index.reasons import AVAILABILITY_ADVICE
 from splitbrain.harness.index.remarks import list_findings
-from splitbrain.harness.judge.hunts import HuntJudgement, find_trial_outcome, judge_hunt, list_counted_trials
+from splitbrain.harness.judge.hunts import (
+    HuntJudgement,
+    find_trial_outcome,
+    judge_hunt,
+    list_counted_trials,
+    map_promises,
+)
 from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.report.image_coverage import describe_image_coverage
 from splitbrain.harness.store import FAILED, KEPT, Outcome
@@ -35,6 +42,7 @@ from splitbrain.harness.store.failure_kinds import format_title
 from splitbrain.harness.store.kept_tally import KeptTally, tally_kept_failures
 from splitbrain.harness.store.needed_share import find_needed_share
 from splitbrain.harness.store.night import (
+    AVAILABLE,
     EntryRecord,
     ImageStatistics,
     NightRecord,
@@ -75,7 +83,7 @@ class HuntSummary:
     gaps: Mapping[str, Sequence[str]]
     """What the hunt did not test, under a heading each."""
     promises: Mapping[str, bool] = field(default_factory=dict)
-    """For each workload that could be drawn, whether a trial of it passed or failed."""
+    """For each workload that could be drawn and each entry of `[available]`, whether a trial tested it."""
     fault_kinds: Mapping[str, bool] = field(default_factory=dict)
     """For each fault that could be drawn, whether it took effect in a trial that passed or failed."""
     left_out: Mapping[str, str] = field(default_factory=dict)
@@ -189,6 +197,8 @@ class HuntSummary:
         gaps = []
         if untried := self.describe_untried(with_names=True):
             gaps.append(f"Not tried: {untried}.")
+        if any(name.startswith(AVAILABLE) for name in self.untried_promises):
+            gaps.append(AVAILABILITY_ADVICE)
         if self.untried_pairs and not self.checklist:
             gaps.append(f"Not tried on one service alone: {_join_first(self.untried_pairs)}.")
         if not self.red_failures and (coverage := describe_image_coverage(self.images, self.seconds)):
@@ -302,7 +312,7 @@ def summarize(record: NightRecord) -> HuntSummary:
         tried,
         faults,
         gaps,
-        {name: name in judged_workloads for name in workloads},
+        {name: name in judged_workloads for name in workloads} | map_promises(record),
         {name: name in judged_faults for name in kinds},
         hunt.left_out,
         group_log_findings([part for entry in record.entries for part in entry.split_by_image()]),

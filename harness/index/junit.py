@@ -5,25 +5,31 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Iterator
+from contextlib import suppress
 from datetime import datetime
+from pathlib import Path
 from xml.etree import ElementTree
 from xml.etree.ElementTree import Element, SubElement
 
 from splitbrain.harness.index import words
 from splitbrain.harness.index.bugs import FAILED
 from splitbrain.harness.index.digests import RunSummary
+from splitbrain.harness.index.reasons import describe_reason
 from splitbrain.harness.index.remarks import FINDING
 from splitbrain.harness.index.view import NightView
-from splitbrain.harness.store import KEPT
+from splitbrain.harness.judge.reasons import Reason
+from splitbrain.harness.report.formatting import Tone
+from splitbrain.harness.store import KEPT, StoreError, paths
 from splitbrain.harness.store.failure_kinds import format_title
 from splitbrain.harness.store.fallback import format_fallback_notices
-from splitbrain.harness.store.night import find_missing_world
 from splitbrain.harness.terminal import make_lines_printable
 
 _INVALID_IN_XML = re.compile("[^\t\n\r\x20-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
 """The characters that XML cannot represent, even as escapes."""
 
 _COUNTS = {"tests": "testcase", "failures": "failure", "errors": "error", "skipped": "skipped"}
+_STORED_COUNTS = re.compile(rb' failures="(\d+)" errors="(\d+)"')
+_HEAD_BYTES = 1024
 
 
 def format_junit(view: NightView) -> str:
@@ -32,13 +38,16 @@ def format_junit(view: NightView) -> str:
     if view.nights:
         suite.set("timestamp", view.nights[-1].start_time.isoformat())
     names: Counter[str] = Counter()
-    # A hunt's exit code counts its trials without a verdict together, and not one by one.
-    trials = frozenset[str]().union(*(record.list_runs() for record in view.records if record.hunt))
+    objections = view.judgement.objections
+    objected = {reason.run for reason in objections}
     for run in view.runs:
-        _add_test_case(suite, view, run, names, needs_verdict=run.run not in trials)
-    for name, why in _list_missing_verdicts(view):
+        _add_test_case(suite, view, run, names, needs_verdict=run.run in objected)
+    shown = {run.run for run in view.runs} | {one.run for one in view.unjudged if not view.records}
+    others = {_name_reason(reason): reason for reason in reversed(objections) if reason.run not in shown}
+    for name, reason in reversed(others.items()):
         case = SubElement(suite, "testcase", classname="splitbrain", name=name)
-        SubElement(case, "error", type="unknown", message=_sanitize_for_xml(why))
+        why = _sanitize_for_xml(describe_reason(reason, is_lone_hunt=bool(view.hunt)))
+        SubElement(case, "failure" if reason.outcome in FAILED else "error", type=reason.outcome, message=why)
     for name, why in _list_skipped_cases(view):
         case = SubElement(suite, "testcase", classname="splitbrain", name=_sanitize_for_xml(name))
         SubElement(case, "skipped", message=_sanitize_for_xml(why))
@@ -66,6 +75,14 @@ def format_error(message: str, time: datetime) -> str:
     case = SubElement(suite, "testcase", classname="splitbrain", name="night")
     SubElement(case, "error", type="setup failed", message=_sanitize_for_xml(message))
     return _format_suite(suite, 0.0)
+
+
+def read_tone(folder: Path) -> Tone | None:
+    """Return the tone of the night whose junit.xml is in `folder`, or None if that cannot be read."""
+    with suppress(OSError, StoreError), paths.require_safe_path(folder / "junit.xml").open("rb") as file:
+        if counts := _STORED_COUNTS.search(file.read(_HEAD_BYTES)):
+            return "bad" if int(counts[1]) else "doubt" if int(counts[2]) else "good"
+    return None
 
 
 def _format_suite(suite: Element, seconds: float) -> str:
@@ -97,7 +114,7 @@ def _add_test_case(
     if words.is_excused(run):
         reasons = dict.fromkeys(f"{kept.name or 'survey'}: {kept.reason}" for kept in run.standings)
         SubElement(case, "skipped", message=_sanitize_for_xml(f"Open failure ({'; '.join(reasons)})"))
-    elif outcome not in KEPT | FAILED and (run.run in view.unproven_trials or not needs_verdict):
+    elif outcome not in KEPT | FAILED and not needs_verdict:
         SubElement(case, "skipped", message=_sanitize_for_xml(run.said))
     elif outcome not in KEPT:
         how = "failure" if outcome in FAILED else "error"
@@ -123,26 +140,8 @@ def _add_test_case(
         SubElement(case, "system-out").text = _sanitize_for_xml(notice)
 
 
-def _list_missing_verdicts(view: NightView) -> Iterator[tuple[str, str]]:
-    """Yield a name and a message for each reason, other than a run's outcome, why the night is no pass."""
-    if view.is_running:
-        yield "night", words.NOT_ENDED
-    if (missing := find_missing_world(view.records)) is not None:
-        yield "real processes", missing.reason
-    elif view.has_ended and not view.runs:
-        yield "runs", "No run has come to a verdict."
-    if view.planned is None or not view.has_ended or not view.runs:
-        return
-    hunts = [record for record in view.records if record.hunt]
-    for number, (record, summary) in enumerate(zip(hunts, view.hunts, strict=True), 1):
-        has_started = any(entry.state != "skipped" for entry in record.entries)
-        if record.finished is None:
-            yield f"hunt {number}", f"The hunt was stopped. {summary.headline}"
-        elif has_started and summary.outcome == "unknown":
-            yield f"hunt {number}", summary.headline
-    reasons = [entry.reason for entry in view.planned.entries if entry.state == "interrupted"]
-    if reasons and view.hunt is None:
-        yield "plan", f"The plan was not finished: {reasons[0]}"
+def _name_reason(reason: Reason) -> str:
+    return f"hunt {reason.hunt}: {reason.code}" if reason.hunt else f"night: {reason.code}"
 
 
 def _list_skipped_cases(view: NightView) -> Iterator[tuple[str, str]]:
@@ -152,6 +151,9 @@ def _list_skipped_cases(view: NightView) -> Iterator[tuple[str, str]]:
                 ", ".join([entry.workload, entry.nemesis, *entry.redacted_options]),
                 entry.reason or entry.state,
             )
+    for reason in view.judgement.reasons:
+        if reason.hunt and reason.outcome in KEPT:
+            yield _name_reason(reason), describe_reason(reason, is_lone_hunt=bool(view.hunt))
     for one in view.unjudged:
         yield one.run, f"{one.state}{f': {one.why}' if one.why else ''}"
 

@@ -7,11 +7,11 @@ from dataclasses import dataclass
 from itertools import groupby
 from pathlib import Path
 
-from splitbrain.harness.index import cards, run_tables, words
+from splitbrain.harness.index import cards, junit, run_tables, words
 from splitbrain.harness.index.claim_results import format_claim_counts
 from splitbrain.harness.index.digests import FIGURES, RunSummary
 from splitbrain.harness.index.figures import SHOWN, Key, MetricSeries
-from splitbrain.harness.index.nights import PAGE, NightRuns, StoreSnapshot
+from splitbrain.harness.index.nights import PAGE, NightRuns
 from splitbrain.harness.index.view import NightView
 from splitbrain.harness.report import pages
 from splitbrain.harness.report.formatting import Tone
@@ -42,7 +42,7 @@ def render_night_page(view: NightView, *, within: bool, live: bool = False) -> s
         return f"{up}{run}/{REPORT}" if run is not None and (root / run / REPORT).exists() else None
 
     trends = list(_draw_metric_sparklines(view.lines))
-    months = _build_calendar_by_month(view.store, up) if len(view.store.nights) > 1 else ()
+    months = _build_calendar_by_month(view, up) if len(view.store.nights) > 1 else ()
     return pages.render(
         _HERE / "page.html",
         {"page": (_HERE / "page.js").read_text(encoding="utf-8")},
@@ -66,9 +66,7 @@ def render_night_page(view: NightView, *, within: bool, live: bool = False) -> s
         ],
         figures={name: said for name, said in FIGURES.items() if any(name in drawn for _, drawn in trends)},
         months=months,
-        latest=[
-            _build_calendar_square(view.store, night, up) for night in reversed(view.store.nights[-_LATE:])
-        ],
+        latest=[_build_calendar_square(view, night, up) for night in reversed(view.store.nights[-_LATE:])],
         find_report_url=find_report_url,
         find_report_url_for_directory=find_report_url_for_directory,
         nights_shown=SHOWN,
@@ -87,9 +85,14 @@ class CalendarSquare:
     href: str | None
 
 
-def _build_calendar_square(snapshot: StoreSnapshot, night: NightRuns, root_url: str) -> CalendarSquare:
+def _build_calendar_square(view: NightView, night: NightRuns, root_url: str) -> CalendarSquare:
+    snapshot = view.store
     tones = {words.TONES[run.counted_outcome] for run in night.runs}
     tone: Tone = "bad" if "bad" in tones else "doubt" if "doubt" in tones or not tones else "good"
+    if night.name == view.nights[-1].name:
+        tone = words.TONES[view.judgement.outcome]
+    elif tone != "bad":  # judging every night again would be slow
+        tone = junit.read_tone(snapshot.root / record.FOLDER / night.name) or tone
     href = f"{root_url}{record.FOLDER}/{night.name}/{PAGE}" if night.name in snapshot.pages else None
     said = words.format_outcome_counts(night.runs)
     if simulated := sum(bool(run.fallback) for run in night.runs):
@@ -98,15 +101,15 @@ def _build_calendar_square(snapshot: StoreSnapshot, night: NightRuns, root_url: 
 
 
 def _build_calendar_by_month(
-    snapshot: StoreSnapshot, root_url: str
+    view: NightView, root_url: str
 ) -> Sequence[tuple[str, Sequence[CalendarSquare]]]:
     """Return the calendar's squares, one per night, grouped by month with the newest month first.
 
     `root_url` is the relative path from the page to the store's root, for the squares' links.
     """
     months = [
-        (f"{month[:4]}-{month[4:]}", [_build_calendar_square(snapshot, night, root_url) for night in some])
-        for month, some in groupby(snapshot.nights, key=lambda night: night.name[:6])
+        (f"{month[:4]}-{month[4:]}", [_build_calendar_square(view, night, root_url) for night in some])
+        for month, some in groupby(view.store.nights, key=lambda night: night.name[:6])
     ]
     return months[::-1]
 

@@ -30,7 +30,7 @@ def format_markdown(view: NightView, *, within: bool = False) -> str:
 
 def _format_markdown_lines(view: NightView, root_url: str) -> Iterator[str]:
     word, tone, why = words.build_headline(view)
-    mark = "⏳" if view.is_running and tone == "good" else _MARKS[tone]
+    mark = "⏳" if view.is_running and tone != "bad" else _MARKS[tone]
     yield f"### {mark} {word}"
     yield ""
     yield " ".join(map(escape_markdown, [why, *words.describe_plan_progress(view)]))

@@ -14,8 +14,8 @@ from splitbrain.harness.store.kept_tally import KeptTally
 
 WIDTH = 100
 FAILURE_LINES = 10
-_SCREEN_LINES = 19
-"""What a screen of 24 lines leaves beside the command's own: the page's path, and a notice of a fallback."""
+_SCREEN_LINES = 18
+"""What a screen of 24 lines leaves beside the command's own: the page, the outcome, and a fallback."""
 
 Note = list[str]
 """Lines that are shown together or not at all."""

@@ -26,7 +26,7 @@ from splitbrain.harness.index.listing import (
 )
 from splitbrain.harness.index.nights import NightRuns, StoreSnapshot, UncheckedRun
 from splitbrain.harness.index.remarks import Remark, list_remarks
-from splitbrain.harness.judge.hunts import list_counted_trials
+from splitbrain.harness.judge.nights import NightJudgement, judge_night, list_uncounted_runs
 from splitbrain.harness.report.trust_advice import TRUST_ADVICE, advise_on_trust, may_need_trust_flag
 from splitbrain.harness.store import StoreError
 from splitbrain.harness.store import night as record
@@ -34,8 +34,7 @@ from splitbrain.harness.store.commands import format_published_command
 from splitbrain.harness.store.commands import shorten_path as shorten_path
 from splitbrain.harness.store.fallback import format_fallback_notices
 from splitbrain.harness.store.kept_tally import KeptTally, tally_kept_failures
-from splitbrain.harness.store.night import SMALL, TEST, NightRecord
-from splitbrain.harness.store.signatures import LACKS_EVIDENCE
+from splitbrain.harness.store.night import SMALL, TEST, NightRecord, RunRecord
 from splitbrain.harness.systems.described import is_system_file
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
@@ -60,13 +59,11 @@ class NightView:
     lines: Mapping[Key, Sequence[MetricSeries]]
     unjudged: Sequence[UncheckedRun]
     """The night's runs without a verdict, the newest first."""
+    judgement: NightJudgement
     hunt: hunt.HuntSummary | None = None
     """The result, if the night is a hunt."""
     planned_hunts: Sequence[NightRecord] = ()
     """The hunts of the night's plan."""
-    unproven_trials: frozenset[str] = frozenset()
-    """The directories of the trials that lack the evidence for a pass, of set-ups and cells that were tried
-    again, and of cross-checks without a verdict. They are no findings."""
     hunts: Sequence[HuntSummary] = ()
     """The results of `hunt` or of the `planned_hunts`."""
     failures: Sequence[ListedFailure] = ()
@@ -162,29 +159,14 @@ def build_night_view(snapshot: StoreSnapshot, name: str | None = None) -> NightV
     hunts = [planned] if planned is not None and is_hunt else planned_hunts
     trials = frozenset[str]().union(*(one.list_runs() for one in hunts))
     runs = shown[-1].runs if shown else ()
-    unproven = frozenset(
-        run.run for run in runs if run.run in trials and run.symptoms[:1] == (LACKS_EVIDENCE,)
-    ).union(
-        str(run.folder)
-        for one in hunts
-        for entry in one.entries
-        for run in entry.list_checked_runs("failed start")
-    )
-    standings = (standing for run in runs for standing in run.standings)
-    unproven |= {standing.cross_check_run for standing in standings if standing.cross_check == "no verdict"}
-    unproven |= {  # a standing names only the last attempt
-        str(run.folder)
-        for night in filter(None, [planned, *planned_hunts])
-        for entry in night.entries
-        for run in entry.runs
-        if run.role == "cross-check" and run.counted_outcome not in store.KEPT | store.FAILED
-    }
-    counted = (entry for night in hunts for entry in list_counted_trials(night))
-    unproven |= trials - {run.folder for entry in counted for run in entry.runs}
+    records = [*filter(None, [planned]), *planned_hunts]
+    uncounted = list_uncounted_runs(records) | _list_vain_cross_checks(runs)
+    unjudged = [one for one in snapshot.unjudged if begins <= one.start_timestamp < ends][::-1]
+    has_runs_in_progress = not records and any(one.state == "in progress" for one in unjudged)
     bugs = collect_bugs_with_status(shown)
     summaries = [*map(hunt.summarize, hunts)]
     groups = [group for summary in summaries for group in summary.failures]
-    kept = tally_kept_failures([*filter(None, [planned]), *planned_hunts])
+    kept = tally_kept_failures(records)
     # A history follows a key, so it says nothing about a new failure that shares its key with an open one.
     shared = {
         (tally.kept.system, key) for tally in kept for key in tally.kept.keys if tally.kept.status == "open"
@@ -197,19 +179,43 @@ def build_night_view(snapshot: StoreSnapshot, name: str | None = None) -> NightV
         nights=shown,
         planned=planned,
         is_running=is_running,
-        bugs=[bug for bug in bugs if not (bug.runs and unproven.issuperset(run.run for run in bug.runs))],
+        bugs=[bug for bug in bugs if not (bug.runs and uncounted.issuperset(run.run for run in bug.runs))],
         grids=grid.build_grids(comparable, planned),
         lines=figures.collect_metric_series(comparable[-figures.SHOWN :]) if comparable else {},
-        unjudged=[one for one in snapshot.unjudged if begins <= one.start_timestamp < ends][::-1],
+        unjudged=unjudged,
         hunt=summaries[0] if is_hunt else None,
         hunts=summaries,
         planned_hunts=planned_hunts,
-        unproven_trials=unproven,
+        judgement=judge_night(
+            records,
+            list_unrecorded_runs(records, runs, unjudged),
+            is_running=is_running or has_runs_in_progress,
+        ),
         failures=list_night_failures(snapshot.root, runs, groups, histories),
         kept=kept,
         remarks=list_remarks(snapshot.root, (run.run for run in remarked), trials),
         claims=list_claim_results(planned),
     )
+
+
+def list_unrecorded_runs(
+    records: Sequence[NightRecord], runs: Sequence[RunSummary], unjudged: Sequence[UncheckedRun] = ()
+) -> list[RunRecord]:
+    """Return what only the index knows: all runs without a plan, or a failure that a kill left unrecorded."""
+    if records:
+        recorded = {
+            run.folder for one in records for entry in one.entries for run in entry.runs if run.outcome
+        }
+        runs, unjudged = [run for run in runs if run.outcome in store.FAILED and run.run not in recorded], ()
+    vain = _list_vain_cross_checks(runs)
+    return [
+        *(RunRecord(folder=one.run, outcome=one.counted_outcome) for one in runs if one.run not in vain),
+        *(RunRecord(folder=one.run) for one in unjudged),
+    ]
+
+
+def _list_vain_cross_checks(runs: Sequence[RunSummary]) -> set[str]:
+    return {one.cross_check_run for run in runs for one in run.standings if one.cross_check == "no verdict"}
 
 
 def _exclude_hunt_trials(night: NightRuns, directory: Path) -> NightRuns:

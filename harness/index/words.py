@@ -9,18 +9,20 @@ from collections.abc import Iterator, Mapping, Sequence
 from splitbrain.harness.index.bugs import Bug, Status
 from splitbrain.harness.index.claim_results import count_unverified_claims
 from splitbrain.harness.index.digests import FIGURES, RunSummary
-from splitbrain.harness.index.ended_waits import list_ended_waits
 from splitbrain.harness.index.figures import Key, MetricSeries
 from splitbrain.harness.index.grid import OutcomeCell
 from splitbrain.harness.index.hunt import format_failure_counts, summarize
 from splitbrain.harness.index.nights import NightRuns, UncheckedRun
+from splitbrain.harness.index.reasons import NOT_ENDED as NOT_ENDED
+from splitbrain.harness.index.reasons import format_reason_headline
 from splitbrain.harness.index.view import NightView, shorten_path
+from splitbrain.harness.judge.reasons import Reason
 from splitbrain.harness.report.formatting import TONES as TONES
 from splitbrain.harness.report.formatting import Tone
 from splitbrain.harness.report.formatting import pluralize as pluralize
 from splitbrain.harness.store import KEPT, Outcome
 from splitbrain.harness.store.failure_kinds import format_title
-from splitbrain.harness.store.night import OUT_OF_TIME, NightRecord, State, find_missing_world
+from splitbrain.harness.store.night import OUT_OF_TIME, NightRecord, State
 from splitbrain.harness.store.signatures import choose_title
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
@@ -49,12 +51,9 @@ _OUTCOMES: Mapping[Outcome, str] = {
 
 SYMBOLS: Mapping[Tone, str] = {"good": "✓", "kept": "✓", "bad": "✗", "doubt": "?"}
 
-NOT_ENDED = "It had not ended when this was written. If it no longer runs, it was killed."
-
 CHECKLIST_INTRODUCTION = "Each cell is a run with one fault on one service, and says what the clients saw."
 NOT_APPLICABLE = "does not apply"
 
-_STILL_MISSING = "Undecided: work or a service was still missing"
 NOTHING_TESTED = "Nothing was tested"
 """The headline of a night in which no client operation was attempted."""
 
@@ -62,79 +61,51 @@ NOTHING_TESTED = "Nothing was tested"
 def build_headline(view: NightView) -> tuple[str, Tone, str]:
     """Return the night's headline, the tone that selects its colour, and a sentence that counts the runs'
     outcomes."""
-    runs, absent = view.runs, view.absent_failures
-    if not runs and list_ended_waits(*view.records):
-        return _STILL_MISSING, "doubt", "No run has come to a verdict."
-    if not runs and view.planned is not None and not _has_unfinished_entries(view.planned):
-        return NOTHING_TESTED, "doubt", "No run has come to a verdict."
-    if not runs:
-        return "Nothing was checked", "doubt", "No run has come to a verdict yet."
-    counts = format_failure_counts(
-        "unresolved" if failure.is_unresolved else failure.status for failure in view.failures
-    )
-    doubts = view.doubts or any(run.standings and run.counted_outcome == "unknown" for run in runs)
-    hunts, nothing = view.hunts, "Nothing new failed" if view.failures else "Nothing failed"
-    tone: Tone
-    if any(failure.status != "open" for failure in view.failures):
-        word, tone = counts, "bad"
-    elif list_ended_waits(*view.records):
-        word, tone = _STILL_MISSING, "doubt"
-    elif doubts and not any(run.operations for run in runs):
-        word, tone = NOTHING_TESTED + " so far" * view.is_running, "doubt"
-    elif never_passed := [subject for hunt in hunts for subject, _ in hunt.judgement.never_passed]:
-        more = f" and {len(never_passed) - 1} more" if never_passed[1:] else ""
-        word, tone = f"Undecided: {never_passed[0]}{more} never passed", "doubt"
-    elif any(hunt.unconfirmed for hunt in hunts):
-        word, tone = "Undecided: a failed crash image stays in doubt", "doubt"
-    elif (
-        view.hunt is not None
-        and not view.is_running
-        and (untried := view.hunt.describe_untried(with_names=False))
-    ):
-        word, tone = f"{nothing}, but {untried} went untried", "doubt"
-    elif doubts or (view.unproven_trials and any(one.outcome == "unknown" for one in hunts)):
-        word, tone = f"{nothing}, but some results are unknown", "doubt"
-    elif not view.is_running and find_missing_world(view.records) is not None:
-        word, tone = f"{nothing}, but no real process was tested", "doubt"
-    elif view.is_running or any(one.state == "in progress" for one in view.unjudged):
-        word, tone = "No new failure so far" if view.failures else "No failure so far", "good"
-    elif (
-        view.unjudged
-        or _has_unfinished_entries(view.planned)
-        or not all(one.finished for one in view.planned_hunts)
-    ):
-        word, tone = f"{nothing}, but some runs did not finish", "doubt"
-    elif any(one.describe_untried(with_names=False) for one in hunts if one.outcomes):
-        word, tone = f"{nothing}, but a hunt left promises or faults untried", "doubt"
-    elif unverified := count_unverified_claims(view.claims):
-        word, tone = f"{nothing}, but {pluralize(unverified, 'claim')} went untested", "doubt"
-    elif view.failures:
-        word, tone = f"No new failure, {len(view.failures)} open", "good"
-    elif view.claims:
-        word, tone = "All tested claims held", "good"
-    elif allowed := sum(run.outcome == "allowed" for run in runs):
-        word, tone = f"Nothing failed, but {pluralize(allowed, 'run')} had allowed anomalies", "good"
-    elif view.planned is not None and any(entry.state == "skipped" for entry in view.planned.entries):
-        word, tone = "All runs kept their promises", "good"
-    else:
-        word, tone = "All promises were kept", "good"
-    if tone == "good" and any(run.fallback for run in runs):
+    runs, absent, objections = view.runs, view.absent_failures, view.judgement.objections
+    word = _describe_objection(view, objections[0]) if objections else _describe_gaps(view)
+    if not objections and any(run.fallback for run in runs):
         is_mixed = any(get_world_traits(run.world).has_processes for run in runs)
         word += ", but some runs were only simulated" if is_mixed else ", but only in the simulator"
-    return (
-        word,
-        tone,
-        (format_outcome_counts(runs) if view.hunt is None else view.hunt.headline)
-        + _describe_fixed_bugs(absent, runs[-1].night)
-        + _describe_unseen_bugs(absent),
-    )
+    tone = TONES[view.judgement.outcome]
+    if not runs:
+        return word, tone, f"No run has come to a verdict{'' if view.has_ended else ' yet'}."
+    counts = format_outcome_counts(runs) if view.hunt is None else view.hunt.headline
+    return word, tone, counts + _describe_fixed_bugs(absent, runs[-1].night) + _describe_unseen_bugs(absent)
 
 
-def _has_unfinished_entries(planned: NightRecord | None) -> bool:
-    """Return whether any planned entry has not finished."""
-    return planned is not None and any(
-        entry.state in ("planned", "running", "interrupted") for entry in planned.entries
-    )
+def _describe_objection(view: NightView, reason: Reason) -> str:
+    statuses = ["unresolved" if failure.is_unresolved else failure.status for failure in view.failures]
+    if reason.code == "failed" and {*statuses} - {"open"}:
+        return format_failure_counts(statuses)
+    if not (view.runs or view.has_ended):
+        return "Nothing was checked"
+    is_self_evident = reason.code in ("failed", "stopped", "ended-wait", "running")
+    if not (is_self_evident or any(run.operations for run in view.runs)):
+        return NOTHING_TESTED
+    if reason.code == "empty-hunt" and view.hunt and view.hunt.describe_untried(with_names=False):
+        return _describe_gaps(view)
+    return format_reason_headline(reason, is_lone_hunt=bool(view.hunt), has_open_failures=bool(view.failures))
+
+
+def _describe_gaps(view: NightView) -> str:
+    """Return the headline of a night without a new failure, with the main thing that it left out."""
+    nothing = "Nothing new failed" if view.failures else "Nothing failed"
+    if view.hunt is not None and (untried := view.hunt.describe_untried(with_names=False)):
+        return f"{nothing}, but {untried} went untried"
+    if any(one.describe_untried(with_names=False) for one in view.hunts if one.outcomes):
+        return f"{nothing}, but a hunt left promises or faults untried"
+    if unverified := count_unverified_claims(view.claims):
+        return f"{nothing}, but {pluralize(unverified, 'claim')} went untested"
+    hunts = [hunt for hunt in view.hunts if hunt.conclusive_trial_count]
+    if doubts := sum(hunt.outcomes.total() - hunt.conclusive_trial_count for hunt in hunts):
+        return f"{nothing}, but {pluralize(doubts, 'trial')} had no verdict"
+    if view.failures:
+        return f"No new failure, {len(view.failures)} open"
+    if view.claims:
+        return "All tested claims held"
+    if allowed := sum(run.outcome == "allowed" for run in view.runs):
+        return f"Nothing failed, but {pluralize(allowed, 'run')} had allowed anomalies"
+    return "All runs kept their promises" if view.judgement.reasons else "All promises were kept"
 
 
 def describe_plan_progress(view: NightView) -> Iterator[str]:
@@ -148,7 +119,7 @@ def describe_plan_progress(view: NightView) -> Iterator[str]:
     for record in view.planned_hunts:
         assert record.hunt is not None
         skipped = next((f" {one.reason}" for one in record.entries[:1] if one.state == "skipped"), "")
-        how = "is over" if record.finished else "is not over"
+        how = "is over" if record.finished else "is not over" if view.is_running else "was stopped"
         yield (
             f"The hunt of {' '.join(record.hunt.redacted_options)} {how}."
             f"{skipped or ' ' + summarize(record).headline}"
@@ -174,7 +145,7 @@ def _describe_entry_states(night: NightRecord, *, is_running: bool) -> Iterator[
     else:
         how = (
             "The plan was not finished"
-            if late or cut or _has_unfinished_entries(night)
+            if late or cut or states["interrupted"] or not night.finished
             else "The plan is done"
         )
     if late:

@@ -1,4 +1,4 @@
-"""The judge: decides a run's outcome from its failures, exemptions and doubts, and a hunt's from its trials.
+"""The judge: decides a run's outcome from its failures, exemptions and doubts, and a night's from its runs.
 
 An *exemption* is what the user or the adapter has declared, and lets a run pass. A *doubt* is what the
 harness could not rule out, and makes it `unknown`. The judge reads only what a run stores, so
@@ -8,7 +8,7 @@ Laws
 ----
 1. A fault excuses only what it could have caused (`windows.py`, `outages.py`, `restarts.py`).
 2. An excused failure hides no other (`exemptions.py`, `weakening.py`, `applications.py`).
-3. Doubt never makes a pass (`doubts.py`, `refusals.py`, `responses.py`, `cells.py`, `hunts.py`).
+3. Doubt never makes a pass (`doubts.py`, `refusals.py`, `responses.py`, `cells.py`, `hunts.py`, `nights.py`).
 4. Recovered means that the system serves as before (`recovery.py`, `restarts.py`).
 """
 

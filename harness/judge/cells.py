@@ -61,9 +61,7 @@ def is_about_unserved_majority(verdict: Verdict) -> bool:
 
 def accept_missing_failover(results: Results, history: History) -> None:
     """Apply rule 4 to a trial's results, unless its faults met a system that had never served."""
-    heal_ns = find_last_heal_time_ns(history) or 0
-    has_doubt = any(map(is_about_unserved_majority, results.verdicts))
-    if has_doubt and any(event.type == "ok" and event.time < heal_ns for event in history.ops):
+    if any(map(is_about_unserved_majority, results.verdicts)) and _has_served_before_heal(history):
         results.verdicts = [
             replace(one, valid="valid", summary=_NO_FAILOVER) if is_about_unserved_majority(one) else one
             for one in results.verdicts
@@ -71,3 +69,8 @@ def accept_missing_failover(results: Results, history: History) -> None:
         decision = decide(results.verdicts, results.problems, safety_only=False)
         if results.outcome == "unknown" and decision.outcome in (*KEPT, "unknown"):
             results.outcome, results.summary = decision.outcome, decision.summary
+
+
+def _has_served_before_heal(history: History) -> bool:
+    heal_ns = find_last_heal_time_ns(history) or 0
+    return any(event.type == "ok" and event.time < heal_ns for event in history.ops)

@@ -1,4 +1,4 @@
-"""Decides the outcome of a whole hunt from its record.
+"""Finds the reasons that a hunt's trials give for its outcome. `harness.judge.nights` combines them.
 
 Rules
 -----
@@ -12,6 +12,9 @@ Rules
    One attempt of a cell is enough if it has not seen the failover that the system declares.
 4. No crash image may stay in doubt, and the budget must not have ended a long wait for the system, unless
    a failure of that trial would only be a finding.
+5. A *complete* hunt must have tested each of the user's promises that a trial had: the workloads of a
+   system file, and each entry of a promise of availability. It has tried all cells, and has a search, no
+   limit on its trials, and no option that shortens or narrows its faults.
 """
 
 from __future__ import annotations
@@ -22,11 +25,20 @@ from dataclasses import dataclass
 from typing import Literal, NamedTuple
 
 from splitbrain.harness.judge.cells import judge_cell
-from splitbrain.harness.judge.outcomes import pick_most_severe_outcome
+from splitbrain.harness.judge.reasons import Reason, combine_reasons
 from splitbrain.harness.store import FAILED, KEPT, Outcome
 from splitbrain.harness.store.checklist import Cell
-from splitbrain.harness.store.night import OUT_OF_TIME, STOPPED, EntryRecord, NightRecord, RunRecord
+from splitbrain.harness.store.night import (
+    AVAILABLE,
+    OUT_OF_TIME,
+    STOPPED,
+    UNTESTED,
+    EntryRecord,
+    NightRecord,
+    RunRecord,
+)
 from splitbrain.harness.store.records import UNCONFIRMED
+from splitbrain.harness.systems.described import is_system_file
 
 REPEATS_MIN = 2
 _MIXED_REPEATS_MIN = 4
@@ -34,6 +46,8 @@ _MIXED_REPEATS_MIN = 4
 _HANG_SHARE, _HANG_SECONDS_MIN = 0.25, 15.0
 """A wait for this part of the budget may be a hang that the hunt is too short to prove. A shorter one began
 so late that it says little more than a trial that was never started."""
+_NARROWING_OPTIONS = ("--time-limit=", "--fault-duration=", "--services=")
+"""A hunt with options that choose its faults has no checklist anyway."""
 
 
 class Subject(NamedTuple):
@@ -59,9 +73,10 @@ class NeverPassed(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class HuntJudgement:
-    """The red outcomes of a hunt, and its doubts."""
+    """The failures of a hunt, and its doubts."""
 
-    red_outcomes: frozenset[Outcome] = frozenset()
+    failures: Sequence[Reason] = ()
+    has_verdict: bool = False
     has_majority: bool = False
     never_passed: Sequence[NeverPassed] = ()
     unconfirmed: Sequence[RunRecord] = ()
@@ -69,27 +84,69 @@ class HuntJudgement:
     hang_seconds: float = 0.0
     """The longest wait for the system that the cut-off has ended, if it is too long for a pass."""
     has_ended_wait: bool = False
+    untested_promises: tuple[str, ...] = ()
+    is_complete: bool = False
+
+    @property
+    def red_outcomes(self) -> frozenset[Outcome]:
+        return frozenset(failure.outcome for failure in self.failures)
+
+    @property
+    def reasons(self) -> list[Reason]:
+        subjects = tuple(str(subject) for subject, _ in self.never_passed)
+        untested = Reason("untested-promise", names=self.untested_promises)
+        doubts = (
+            (subjects, Reason("never-passed", names=subjects)),
+            (self.unconfirmed, Reason("unconfirmed-image")),
+            (self.hang_seconds, Reason("hang")),
+            (self.has_ended_wait, Reason("ended-wait")),
+            (not self.has_verdict, Reason("empty-hunt")),
+            (self.has_verdict and not self.has_majority, Reason("few-verdicts")),
+            (untested.names, untested if self.is_complete else untested._replace(outcome="valid")),
+        )
+        return [*self.failures, *(reason for applies, reason in doubts if applies)]
 
     @property
     def outcome(self) -> Outcome:
-        if self.red_outcomes:
-            return pick_most_severe_outcome(self.red_outcomes)
-        if self.never_passed or self.unconfirmed or self.hang_seconds or self.has_ended_wait:
-            return "unknown"
-        return "valid" if self.has_majority else "unknown"
+        return combine_reasons(self.reasons)
 
 
 def judge_hunt(record: NightRecord) -> HuntJudgement:
     first_runs = record.list_first_runs()
     outcomes = [*filter(None, map(find_trial_outcome, list_counted_trials(record)))]
+    verdicts = sum(outcome in KEPT | FAILED for outcome in outcomes)
     return HuntJudgement(
-        red_outcomes=frozenset(outcome for entry in record.entries for outcome in _list_red_outcomes(entry)),
-        has_majority=2 * sum(outcome in KEPT | FAILED for outcome in outcomes) > len(outcomes),
+        failures=[reason for entry in record.entries for reason in _list_failures(entry)],
+        has_verdict=verdicts > 0,
+        has_majority=2 * verdicts > len(outcomes),
         never_passed=_list_never_passed(record),
         unconfirmed=[run for run in first_runs if run.trial and UNCONFIRMED in run.trial.problems],
         hang_seconds=_find_hang_seconds(record),
         has_ended_wait=any(map(list_waiting_runs, record.entries)),
+        untested_promises=tuple(name for name, is_tested in map_promises(record).items() if not is_tested),
+        is_complete=_is_complete(record),
     )
+
+
+def map_promises(record: NightRecord) -> dict[str, bool]:
+    """Map each of the user's promises that a finished trial had to whether any trial has tested it."""
+    promises: defaultdict[str, bool] = defaultdict(bool)
+    for entry in record.entries:
+        has_verdict = find_trial_outcome(entry) in KEPT | FAILED
+        for trial in filter(None, (run.trial for run in entry.trial_runs[:1])):
+            if is_system_file(entry.system) and (has_verdict or judge_cell(entry) != "missed"):
+                promises[entry.workload] |= has_verdict
+            for code in (code for code in trial.problems if code.startswith((AVAILABLE, UNTESTED))):
+                promises[code.removeprefix(UNTESTED)] |= has_verdict and code.startswith(AVAILABLE)
+    return promises
+
+
+def _is_complete(record: NightRecord) -> bool:
+    hunt, tried = record.hunt, {entry.cell for entry in record.entries if entry.trial_runs}
+    assert hunt is not None
+    is_narrowed = hunt.trials_max or any(word.startswith(_NARROWING_OPTIONS) for word in hunt.options)
+    has_all_cells = hunt.checklist and all(one.reason or one.cell in tried for one in hunt.checklist.cells)
+    return bool(record.finished and has_all_cells and hunt.has_search and not is_narrowed)
 
 
 def find_trial_outcome(entry: EntryRecord) -> Outcome | None:
@@ -120,10 +177,11 @@ def list_waiting_runs(entry: EntryRecord) -> list[RunRecord]:
     return [run for run in entry.runs if run.folder and run.missing]
 
 
-def _list_red_outcomes(entry: EntryRecord) -> list[Outcome]:
-    """Return the outcomes of a trial's first red run and of its failed images. Reruns only repeat those."""
+def _list_failures(entry: EntryRecord) -> list[Reason]:
+    """Return a reason for a trial's first red run, and for its failed images. Reruns only repeat those."""
     red = [run for run in entry.runs if run.trial and run.is_red]
-    return [run.outcome for run in red if run.outcome and (run is red[0] or run.role == "image")]
+    own = (run for run in red if run is red[0] or run.role == "image")
+    return [Reason("failed", run.outcome or "invalid", entry, run.folder) for run in own]
 
 
 def find_deciding_cells(record: NightRecord) -> set[Cell]:

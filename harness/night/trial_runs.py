@@ -22,7 +22,7 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.harness import assembly, store
+from splitbrain.harness import store
 from splitbrain.harness.execution import (
     TrialSupervisor,
 )
@@ -48,6 +48,7 @@ from splitbrain.harness.store.signatures import (
     list_workload_symptoms,
 )
 from splitbrain.harness.systems.described import is_system_file
+from splitbrain.harness.systems.options import Roles
 from splitbrain.harness.systems.waiting import forward_waiting
 from splitbrain.harness.test import Test
 from splitbrain.harness.workers import cutoff
@@ -75,6 +76,8 @@ class TrialRuns(EntryRuns):
     def __post_init__(self) -> None:
         super().__post_init__()
         self._further_images: dict[Path, Results] = {}
+        self._roles = Roles()
+        """Those of the latest run, with what the system declares about its failover."""
         if self.context.share is not None:
             self.options = dataclasses.replace(self.options, share=self.context.share)
 
@@ -176,6 +179,7 @@ class TrialRuns(EntryRuns):
         return supervisor
 
     def _adapt_test(self, test: Test, record: TestRecord) -> Test:
+        self._roles = test.options.roles
         if self.is_simulated:
             return test
         return dataclasses.replace(
@@ -194,7 +198,7 @@ class TrialRuns(EntryRuns):
         return self.context.vain_sharings < _VAIN_SHARINGS_MAX and super()._may_try_sharing()
 
     def _review(self, done: RunRecord, record: TestRecord, history: History, results: Results) -> bool:
-        if results.outcome not in store.KEPT and not _declares_failover(record):
+        if self._roles.failover_seconds is None and self._roles.available is None:
             accept_missing_failover(results, history)
         super()._review(done, record, history, results)
         if self.entry.cell is not None and self.entry.is_advisory:
@@ -250,6 +254,7 @@ class TrialRuns(EntryRuns):
     def _record_outcome(self, done: RunRecord, directory: Path, results: Results) -> None:
         done.trial = trial.collect_statistics(directory, results, self.context.events)
         done.trial.failures = results.failures
+        done.trial.problems += trial.list_promised_entries(self._roles.available, results)
         if self.entry.cell is not None:
             done.trial.impact = trial.read_impact(directory, results)
         # A file describes each workload on its own, so a mistake in one must not hide a bug in another.
@@ -270,8 +275,3 @@ class TrialRuns(EntryRuns):
             trial.delete_run_files_except_records(directory)
         elif not ([done] == self.entry.trial_runs and self.list_new_causes(done)):
             trial.delete_node_data(directory)
-
-
-def _declares_failover(record: TestRecord) -> bool:
-    roles = assembly.build_test(record).options.roles
-    return roles.failover_seconds is not None or roles.available is not None

@@ -173,8 +173,7 @@ class EntryRunner:
                 self._run_planned_entry(runs)
         except MissingDependency as missing:
             entry.state, entry.reason = "skipped", " ".join(str(missing).splitlines())
-            if resolve.build_world(runs.options).find_setup_problem() is not None:
-                entry.reason_code = night.NO_WORLD
+            entry.reason_code = classify_missing_dependency(runs.options)
         except (store.StoreError, UnwritableHistory) as error:
             runs.mark_interrupted(str(error))
         except KeyboardInterrupt:
@@ -210,6 +209,13 @@ class EntryRunner:
         if self._job.is_remote:  # another machine does not see what the other workers spend meanwhile
             share /= self._job.workers
         return reruns.RerunBudget(share, runs.seconds_left, known.budget_seconds)
+
+
+def classify_missing_dependency(options: RunOptions) -> str:
+    """Return the `EntryRecord.reason_code` of a run that lacks a program or its world."""
+    if options.system not in registry.SYSTEMS or options.agent or options.client:
+        return night.CANNOT_START
+    return night.NO_WORLD if resolve.build_world(options).find_setup_problem() else night.NOT_INSTALLED
 
 
 def create_trial_pool(

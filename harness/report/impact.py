@@ -6,6 +6,7 @@ Rules
    although its operation had never been. The errors that an operation also had before do not count.
 2. Clients of a dead node always see errors. If other nodes get requests too, only those count.
 3. The time until the service was back is the one that the checker "service" has stored.
+4. An operation that begins only after the heal, such as a recovery probe, counts only with its errors.
 """
 
 from __future__ import annotations
@@ -61,7 +62,8 @@ def measure_impact(history: History, results: Results, project: SetupRecord | No
     recoveries = [period for period in read_periods(results.verdicts) if period.kind == "recovery"]
     back_seconds = recoveries[-1].recovered if recoveries else None
 
-    requests = requests.of_operations(requests.between(0, heal_ns).group_by_operation())
+    usual = requests.of_operations(requests.between(0, heal_ns).group_by_operation())
+    requests = requests.take(np.isin(requests.row, usual.row) | (requests.result == ERROR))
     asked = requests.between(0, heal_ns).group_by_node().keys()
     others = asked - {*list_victims(first)}
     if others:

@@ -67,6 +67,11 @@ OUT_OF_TIME, STOPPED = "out-of-time", "stopped"
 """The values of `EntryRecord.reason_code` for the end of the budget, and for Ctrl-C."""
 NO_WORLD = "no-world"
 """The value of `EntryRecord.reason_code` if the machine cannot run the world that the entry names."""
+NOT_INSTALLED, CANNOT_START = "not-installed", "cannot-start"
+"""The values of `EntryRecord.reason_code` if a built-in system is absent, and if the user's cannot start."""
+AVAILABLE, UNTESTED = "[available] without ", "untested: "
+"""The prefixes of the codes in `TrialRecord.problems` that name an entry of the user's promise of
+availability. One that the run did not test has `UNTESTED` before it."""
 FAILED_BEFORE, FAILED_FOR_REAL = "failed-before", "failed-for-real"
 """The values of `EntryRecord.priority` after a failure in the last night, and on real processes."""
 
@@ -274,7 +279,7 @@ class EntryRecord(msgspec.Struct, kw_only=True):
     reason: str = ""
     """Why it was skipped, what interrupted it, or what the set-up of a running trial is waiting for."""
     reason_code: str = ""
-    """`OUT_OF_TIME` or `STOPPED`, which say nothing about the test; `NO_WORLD`; or else ""."""
+    """`OUT_OF_TIME` or `STOPPED`, which say nothing about the test; why it cannot start; or ""."""
     because: str = ""
     """Why the entry was moved forward in the order, such as `NOT_VALID_BEFORE`."""
     priority: str = ""
@@ -351,14 +356,17 @@ class EntryRecord(msgspec.Struct, kw_only=True):
 
     @property
     def failures(self) -> list[Outcome]:
-        """The outcomes of the entry's runs that did not pass.
+        """The outcomes of `list_runs_without_pass`."""
+        return [*filter(None, (run.counted_outcome for run in self.list_runs_without_pass()))]
+
+    def list_runs_without_pass(self) -> list[RunRecord]:
+        """Return the entry's runs that have an outcome, and did not pass.
 
         A run is left out if its result is the one that the adapter declares as expected for this test, or an
         open failure. So is a cross-check without a verdict, which the open failure's standing reports.
         """
         counted = (run for run in self.runs if run.role != "cross-check" or run.is_red)
-        unexpected = (run.counted_outcome for run in counted if not run.expected)
-        return [outcome for outcome in unexpected if outcome is not None and outcome not in store.KEPT]
+        return [run for run in counted if not run.expected and run.counted_outcome not in (None, *store.KEPT)]
 
     @property
     def key(self) -> tuple[str, ...]:

@@ -10,6 +10,9 @@ from typing import NoReturn
 import pytest
 
 from splitbrain.harness import store
+from splitbrain.harness.index.reasons import describe_reason
+from splitbrain.harness.judge.nights import judge_night
+from splitbrain.harness.judge.reasons import Reason
 from splitbrain.harness.night.creation import plan_night
 from splitbrain.harness.night.scheduler import Scheduler
 from splitbrain.harness.night.start import explain_failed_start, publish_night
@@ -22,7 +25,8 @@ from splitbrain.harness.store.night import EntryRecord
 from splitbrain.harness.suite.run import explain_failure, record_outcome, xfail_if_open
 from splitbrain.harness.terminal import make_lines_printable
 from splitbrain.harness.workers.local import LocalPool
-from splitbrain.harness.worlds.catalogue import get_world_traits
+
+_PROVISIONAL = ("no-world", "nothing-tested")
 
 
 class PytestNightRunner:
@@ -66,16 +70,23 @@ class PytestNightRunner:
             publish_night(self.root)
             self._finished = Scheduler(self._record_writer, self.root, LocalPool()).run_entries()
         assert self._finished is not None
-        while entry.key not in self._done:
+        while entry.state != "skipped" and entry.key not in self._done:
             done = next(self._finished)
             self._done[done.key] = done
-        return self._done[entry.key]
+        return self._done.get(entry.key, entry)
 
-    def can_run_real_processes(self) -> bool:
-        """Return whether any entry with real processes has run, or may still run."""
-        worlds = {entry.world for entry in self._record.entries if entry.state != "skipped"}
-        worlds -= {entry.world for entry in self._record.entries if entry.reason_code == record.NO_WORLD}
-        return any(get_world_traits(world).has_processes for world in worlds)
+    def list_objections(self, entry: EntryRecord) -> list[Reason]:
+        """Return the judge's objections to a finished entry. Raises StoreError.
+
+        An objection to the night as a whole may lapse, so the night goes on until it does, or until its end.
+        """
+        assert self._finished is not None
+        while True:
+            objections = [one for one in judge_night([self._record]).objections if one.entry is entry]
+            is_provisional = objections and all(one.code in _PROVISIONAL for one in objections)
+            if not is_provisional or (done := next(self._finished, None)) is None:
+                return objections
+            self._done[done.key] = done
 
     def close(self) -> None:
         """Stop any runs in progress, and close the night's record."""
@@ -98,25 +109,23 @@ class PlannedRun:
     def run(self) -> None:
         """Wait for the entry's result, and fail the test unless the system kept every promise."""
         planned = self._night.tests[self._name]
-        if planned.state == "skipped":
-            pytest.skip(make_lines_printable(f"skipped: {planned.reason}"))
         try:
             entry = self._night.run_until_entry_finishes(planned, self._request.session)
+            objections = self._night.list_objections(entry)
         except StoreError as error:
             pytest.exit(str(error), returncode=store.EXIT_CODES["setup failed"])
-        if entry.reason_code == record.NO_WORLD and not self._night.can_run_real_processes():
-            pytest.fail(make_lines_printable(f"{self._name}: {entry.reason}"), pytrace=False)
-        if entry.state == "skipped":
-            pytest.skip(make_lines_printable(f"skipped: {entry.reason}"))
-        matching = [run for run in entry.runs if run.folder and run.outcome == entry.outcome]
+        matching = [run for run in entry.runs if run.folder and run.outcome and run.outcome == entry.outcome]
         matching.sort(key=lambda run: run.is_open)
-        if entry.outcome is None or not matching:
-            pytest.fail(make_lines_printable(f"{self._name}: {entry.state}: {entry.reason}"), pytrace=False)
+        if objections and not (matching and objections[0].run):
+            why = describe_reason(objections[0], is_lone_hunt=False)
+            pytest.fail(make_lines_printable(f"{self._name}: {why}"), pytrace=False)
+        if not matching:
+            pytest.skip(make_lines_printable(f"skipped: {entry.reason}"))
         directory = (self._night.root / str(matching[0].folder)).resolve()
         record_outcome(
             self._request.node.user_properties, self._name, directory, store.read_results(directory)
         )
-        if entry.failures:
+        if objections:
             self._fail_test(entry, directory)
         xfail_if_open(store.read_results(directory))
         if entry.outcome != "valid":

@@ -14,6 +14,8 @@ TARGETS = {
     MAJORITY: "a majority",
     DATACENTER: "a datacenter",
 }
+TESTED_ENTRIES = "tested without"
+"""The key, in the details of the promise's verdict, of the entries that a fault has tested."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -126,4 +126,6 @@ def plan(nights_: Nights, *entries: EntryRecord) -> None:
     told = NightRecord(
         started="", plan=PlanRecord(path=None, text=""), budget_seconds=60, versions={}, entries=list(entries)
     )
+    if all(one.state not in ("planned", "running") for one in entries):
+        told.finished = "2026-03-02T22:30:00+01:00"
     store.write(folder / "night.json", told)

@@ -27,7 +27,9 @@ jobs:
           key: night-${{ github.run_id }}
           restore-keys: night-
       - name: Night
-        run: splitbrain night night.toml --store=splitbrain-night
+        timeout-minutes: 110 # less than the job's, so that the steps below still publish a night that overran
+        # With `exec`, the signals of a cancelled job reach splitbrain, and not only its shell.
+        run: exec splitbrain night night.toml --store=splitbrain-night
       - name: Tell
         if: always()
         run: (cat splitbrain-night/summary.md || echo "The night has no results. See the job's log.") >> "$GITHUB_STEP_SUMMARY"

@@ -10,13 +10,14 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness import assembly, store
-from splitbrain.harness.cli.night import _explain_untested_night
 from splitbrain.harness.crash_images import search
 from splitbrain.harness.crash_images.triage import Triage
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.index.hunt import format_summary, summarize
+from splitbrain.harness.index.reasons import describe_reason
 from splitbrain.harness.judge import hunts
 from splitbrain.harness.judge.judgement import judge_run
+from splitbrain.harness.judge.nights import judge_night
 from splitbrain.harness.night import plan
 from splitbrain.harness.night.runs import _find_repeating_error
 from splitbrain.harness.night.work import EntryJob, TrialContext
@@ -238,4 +239,4 @@ def test_a_budget_that_fits_no_trial_is_named_as_the_reason():
     assert "budget" not in summarize(record).headline
     record.finished = store.format_current_time()
     assert "Raise the budget" in summarize(record).headline
-    assert "Raise `budget`" in _explain_untested_night([record])
+    assert "budget may be too short" in describe_reason(judge_night([record]).reasons[0], is_lone_hunt=False)

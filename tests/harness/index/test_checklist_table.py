@@ -3,10 +3,12 @@
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from splitbrain.checkers.service import ServiceOverTime
 from splitbrain.harness import index
 from splitbrain.harness.cli.machine_output import add_night
+from splitbrain.harness.history import History
 from splitbrain.harness.index.cell_words import describe_damage, describe_service
 from splitbrain.harness.index.checklist import build_checklist_table
 from splitbrain.harness.index.checklist_text import format_checklist
@@ -178,3 +180,17 @@ def test_saturation_does_not_hide_that_a_service_never_returned(has_returned):
     entry.runs[0].trial.problems = ["saturated"]
     [cell] = build_checklist_table(build_hunt(entry)).cells
     assert (cell.status, cell.text.startswith("service did not return")) == ("no verdict", not has_returned)
+
+
+@pytest.mark.parametrize(
+    ("outage_end", "text"), [(15, "requests got errors, back in 2 s"), (13, "no outage")]
+)
+def test_errors_that_only_the_recovery_probes_saw_are_an_outage(outage_end, text):
+    served = build_history(
+        lose("terminate", "n3", 3, 13), down(13, outage_end), ("n1",), functions=("write",)
+    )
+    began = {invocation.index for invocation, _ in served.pairs() if invocation.time >= 13e9}
+    probes = began | {end.index for begun, end in served.pairs() if end and begun.index in began}
+    history = History([replace(op, f="probe") if op.index in probes else op for op in served.ops])
+    results = judge_run(history, [ServiceOverTime(30).check(history)], [])
+    assert describe_service(measure_impact(history, results)) == text

@@ -1,6 +1,7 @@
 """What a night plans, and what it publishes if it cannot start or is killed."""
 
 import errno
+import json
 import re
 import shutil
 import signal
@@ -146,3 +147,72 @@ def test_an_open_run_is_not_counted_as_unknown():
     names = {"system": "a", "world": "sim", "workload": "set", "nemesis": "kill"}
     entry = EntryRecord(**names, seed=1, state="done", outcome="unknown", runs=runs)
     assert format_entry_outcome(entry).startswith("unknown in 1 of 2 runs, invalid in 1 (open: lost): ")
+
+
+UNBUILT = """command = "{here}/build/server"
+port = 80
+promises = ["register"]
+http.read = { request = "GET /{key}", missing = 404 }
+http.write = { request = "PUT /{key}", body = "{value}" }
+"""
+MEMORY = 'system = "memory"\nworld = "memory"\nworkload = "set"\n'
+
+
+@pytest.mark.parametrize(
+    ("table", "code"),
+    [
+        ('[[hunts]]\nsystem = "unbuilt.toml"\nworld = "netns"', "cannot-start"),
+        ('[[runs]]\nsystem = "unbuilt.toml"\nworld = "netns"', "cannot-start"),
+        (f'[[hunts]]\n{MEMORY}budget = "2s"', "empty-hunt"),
+    ],
+)
+def test_a_passing_run_does_not_make_up_for_what_tested_nothing(yesterday, table, code):
+    Path("unbuilt.toml").write_text(UNBUILT)
+    Path("night.toml").write_text(NIGHT + table)
+    done = run([*SPLITBRAIN, "night", "night.toml", "--json"], Path())
+    document = json.loads(done.stdout)
+    assert (done.returncode, document["outcome"], document["reasons"][0]["code"]) == (2, "unknown", code)
+    assert done.stderr.splitlines()[-1].startswith("Outcome: unknown (exit code 2). ")
+    assert not is_green()
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize(("table", "code"), [("", 1), (NIGHT, 0)])
+def test_pytest_fails_a_night_that_skipped_everything(yesterday, table, code):
+    Path("night.toml").write_text(f'{NIGHT}nemesis = "power"\n{table}')
+    assert run([*PYTEST, "--nightly", "--plan=night.toml"], Path()).returncode == code
+    assert is_green() == (not code)
+
+
+def test_a_hunt_that_cannot_start_retires_the_last_result(yesterday):
+    Path("unbuilt.toml").write_text(UNBUILT)
+    assert call("hunt --system=unbuilt.toml") == 64
+    assert not is_green()
+
+
+@pytest.mark.nightly(keep=1)
+@pytest.mark.parametrize(
+    ("command", "number", "said"),
+    [
+        ("night", signal.SIGTERM, "stopped by SIGTERM"),
+        ("night", signal.SIGINT, "stopped by Ctrl-C"),
+        ("hunt", signal.SIGTERM, "stopped by SIGTERM"),
+        ("hunt", signal.SIGKILL, ""),
+    ],
+)
+def test_a_cancelled_night_says_so(yesterday, command, number, said):
+    Path("night.toml").write_text(NIGHT.replace("= 1", "= 200"))
+    hunt = ["--system=memory", "--world=memory", "--nemesis=none", "--workload=set", "--time-limit=200"]
+    words = [*SPLITBRAIN, command, *(hunt if command == "hunt" else ["night.toml"])]
+    earlier = {*Path("store").glob("*/2*/history.jsonl")}
+    with subprocess.Popen(words, env=build_environment(), stderr=subprocess.PIPE, text=True) as process:
+        while process.poll() is None and earlier.issuperset(Path("store").glob("*/2*/history.jsonl")):
+            time.sleep(0.05)
+        process.send_signal(number)
+        errors = process.communicate()[1]
+    summary = Path("store/summary.md").read_text()
+    assert said in errors and "✅" not in summary.partition("\n")[0]
+    assert ElementTree.parse("store/junit.xml").find(".//error") is not None
+    if said:
+        assert process.returncode == 130 and summary.startswith(f"### ❔ The {command} was stopped")
+        assert "Ctrl-C" in said or "Ctrl-C" not in errors + summary
