@@ -60,7 +60,7 @@ def _dispatch(arguments: Sequence[str] | None) -> int:
         from splitbrain.harness.cli.pytest_session import run_test_command
 
         return run_test_command(words[1:])
-    if words[:1] == ["night"]:
+    if words[:1] in (["night"], ["hunt"]):
         from splitbrain.harness.night.start import announce_night
 
         announce_night(words[1:])
