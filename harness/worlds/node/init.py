@@ -54,6 +54,7 @@ from __future__ import annotations
 import json
 import os
 import select
+import shutil
 import signal
 import socket
 import time
@@ -579,7 +580,7 @@ def _spawn(argv: list[str], env: dict[str, str], fds: list[int]) -> int:
     stdout, stderr = fds
     try:
         return os.posix_spawnp(
-            argv[0],
+            shutil.which(argv[0], path=env.get("PATH")) or argv[0],  # it would search only the init's PATH
             argv,
             env,
             file_actions=[

@@ -1,6 +1,7 @@
 """The presets with their real servers and clients, and stop signals on real processes."""
 
 import asyncio
+import os
 import shlex
 import signal
 import sys
@@ -11,11 +12,12 @@ from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.described.system import create_system_from_file
 from splitbrain.harness.systems.options import Roles
 from splitbrain.harness.worlds.netns.cluster import Netns
-from tests.support.commands import ROOT, get_only_run, replace_in, run_test
+from tests.support.commands import ROOT, get_only_run, replace_in, require_programs, run_test
 from tests.support.shop import copy_shop
 
 pytestmark = pytest.mark.usefixtures("real_processes")
 
+HAS_DISKS = os.access("/dev/fuse", os.R_OK | os.W_OK)
 CALLER = '\n[service.caller]\ncommand = "sleep 999"\n'
 PSQL, MARIADB = "psql -X postgresql://app:any@db/app -Atc", "mariadb --no-defaults -h db -u app app -Ne"
 BROKER = f"""{sys.executable} -c 'import pika, sys
@@ -43,7 +45,7 @@ CLIENTS = {
 """The commands that create a table, write a number, and read all numbers."""
 
 
-def run_on_cluster(directory, text, test):
+def run_on_cluster(directory, text, test, *, has_disks=HAS_DISKS):
     """Start a file's services `db` and `caller`, and call `test` with the cluster and a restart of `db`."""
     (directory / "s.toml").write_text('requests_to = "db"\n' + text + CALLER)
     system = create_system_from_file(str(directory / "s.toml"))
@@ -67,7 +69,7 @@ def run_on_cluster(directory, text, test):
             await cluster.close()
 
     world = Netns()
-    world.needed = frozenset({"power"})
+    world.needed = frozenset({"power"} if has_disks else ())
     world.run(main())
 
 
@@ -82,11 +84,13 @@ async def call(cluster, command):
     "preset", ["postgres", "mariadb", "redis", pytest.param("rabbitmq", marks=pytest.mark.nightly)]
 )
 def test_an_acknowledged_write_survives_each_way_of_going_down(tmp_path, preset):
+    """RabbitMQ passes only in version 3: a classic queue of 4.2 loses messages in a power cut."""
     create, write, read = CLIENTS[preset]
+    require_programs(shlex.split(read)[0])
 
     async def test(cluster, start):
         faults = [cluster.kill, lambda node: cluster.stop(node, 60)]
-        if "power" in cluster.capabilities:
+        if HAS_DISKS:
             await cluster.power_off("db")  # nothing but the preparation has synced its files
             await start()
             faults.insert(0, cluster.power_off)
@@ -141,3 +145,15 @@ def test_an_api_on_postgres_and_redis_needs_14_lines(tmp_path):
     replace_in(tmp_path / "api.toml", '"python3 ', f'"{sys.executable} ')
     document = run_test(tmp_path, "--system=api.toml", "--nemesis=none", "--time-limit=2")
     assert get_only_run(document)["outcome"] == "valid", document["text"]
+
+
+def test_a_program_is_found_on_the_service_s_own_path(tmp_path):
+    (tmp_path / "bin").mkdir()
+    (tmp_path / "bin/server").write_text("#!/bin/sh\nexec sleep 999\n")
+    (tmp_path / "bin/server").chmod(0o755)
+
+    async def test(cluster, start):
+        assert cluster.is_process_running("db")
+
+    text = '[service.db]\ncommand = "server"\nenv.PATH = "{here}/bin:{env:PATH}"'
+    run_on_cluster(tmp_path, text, test, has_disks=False)
