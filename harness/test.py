@@ -519,6 +519,8 @@ class Resumption:
     create_nodes_directory: Callable[[Path], None]
     writes: Sequence[Operation] = ()
     """If there are any, one of them must succeed after the final operations."""
+    start_lines: Mapping[str, Sequence[int]] = field(default_factory=dict, kw_only=True)
+    """What each node logged in its healthy start (`harness.log_errors.causes.hash_start_lines`)."""
 
 
 class ClusterObserver(Protocol):

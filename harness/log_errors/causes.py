@@ -9,12 +9,15 @@ Rules
 4. A routine line or a usage text explains nothing, and the lines of a node's other processes come last.
 5. A signal handler's lines only follow from the crash. The entry before them gives the message, and their
    stack gives the frame.
+6. An entry that a healthy start of the node has logged too is no cause, whatever its level.
 """
 
 from __future__ import annotations
 
+import io
 import math
 import re
+import zlib
 from collections import deque
 from collections.abc import Callable, Collection, Iterator, Sequence
 from enum import IntEnum
@@ -37,6 +40,7 @@ from splitbrain.harness.log_errors.severity import ROUTINE
 from splitbrain.harness.log_errors.traces import Trace, build_record, find_traces, read_stack_after
 
 _DUMP_BYTES = 8 << 20
+_START_BYTES = 128 << 10
 _TRACES_MAX = 50
 _RECENT_ENTRIES = 30
 _CASCADE_ERRORS = 3
@@ -84,10 +88,12 @@ def find_cause(
     node: str,
     nodes: Collection[str],
     is_sidecar: Callable[[str], bool],
+    start_lines: Collection[int] = (),
 ) -> Cause:
     """Explain the exit of the process that wrote the log from the offset `begin` to its end.
 
-    If the log has no explanation, the error is named after `status`.
+    If the log has no explanation, the error is named after `status`. `start_lines` is the result of
+    `hash_start_lines` for the node.
     """
     size = file.seek(0, 2)
     begin = begin if begin <= size else 0  # the log was shortened
@@ -95,14 +101,22 @@ def find_cause(
     entries, last_line = read_last_entries(file, max(begin, size - _DUMP_BYTES), traces)
     plain = _to_record(_choose_entry(entries, traces, status, is_sidecar), status, node, nodes)  # as in 0.4.0
     entries = join_supplements(entries)
-    best = _choose_entry(entries, traces, status, is_sidecar)
     own = [entry for entry in entries if not is_sidecar(entry.lines[0].raw)]
-    handler = find_handler_report(own)
-    if handler and _is_cause_of_exit(handler, best, status):
+
+    def explain(ignored: Collection[int]) -> tuple[Entry | None, LoggedError]:
+        kept = [entry for entry in entries if _hash_entry(entry) not in ignored] if ignored else entries
+        reports = [one for one in traces if _hash_entry(Entry(one.lines, "", one)) not in ignored]
+        best = _choose_entry(kept, reports, status, is_sidecar)
+        handler = find_handler_report([entry for entry in kept if not is_sidecar(entry.lines[0].raw)])
+        if not (handler and _is_cause_of_exit(handler, best, status)):
+            return best, _to_record(best, status, node, nodes, keeps_quote=True)
         best = best if best and best.trace else _find_entry_before(handler, status)
-        error = _add_handler_report(_to_record(best, status, node, nodes, keeps_quote=True), handler)
-    else:
-        error = _to_record(best, status, node, nodes, keeps_quote=True)
+        return best, _add_handler_report(_to_record(best, status, node, nodes, keeps_quote=True), handler)
+
+    best, error = explain(())
+    if best and _hash_entry(best) in start_lines:
+        name, (best, error) = error.name, explain(start_lines)
+        error = replace(error, start_line_name=name)
     if plain.name != error.name:
         error = replace(error, previous_name=plain.name)
     if (former := name_crash_as_before(file, begin, status, nodes, is_sidecar)) != error.name:
@@ -120,6 +134,20 @@ def find_cause(
         is_finding=trace is not None and trace.is_finding(),
         severity=_find_severity(best, status) if best else None,
     )
+
+
+def hash_start_lines(file: BinaryIO, begin: int, end: int) -> list[int]:
+    """Return a hash of each entry that a healthy start has logged between these offsets."""
+    file.seek(begin)
+    start = io.BytesIO(file.read(max(0, min(end - begin, _START_BYTES))))
+    entries = join_supplements(read_last_entries(start, 0, [*find_traces(start, 0)])[0])
+    return sorted({_hash_entry(entry) for entry in entries if entry.level not in ROUTINE})
+
+
+def _hash_entry(entry: Entry) -> int:
+    """Hash an entry without its numbers. Unlike in a name, a path counts, because it tells errors apart."""
+    text = f"{entry.trace.message} {entry.trace.frame}" if entry.trace else entry.message
+    return zlib.crc32(re.sub(r"\b[0-9a-fx]*\d[0-9a-f]*|\d+", "", text).encode(errors="replace"))
 
 
 def _choose_entry(

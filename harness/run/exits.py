@@ -22,7 +22,7 @@ from splitbrain.harness.judge.restarts import (
     is_routine,
     judge_exit,
 )
-from splitbrain.harness.log_errors.causes import Cause, find_bugs, find_cause
+from splitbrain.harness.log_errors.causes import Cause, find_bugs, find_cause, hash_start_lines
 from splitbrain.harness.run.disturbances import (
     DependencyTimeline,
     Disturbance,
@@ -74,6 +74,10 @@ class CrashTracker:
         """The nodes that were still exiting when the run gave up waiting for them."""
         self.services: Mapping[str, str] = {}
         """The `map_services` of the run."""
+        self.start_lines: Mapping[str, Sequence[int]] = {}
+        """For a crash image, the `hash_start_lines` of each node in the recorded run."""
+        self._starts: dict[str, tuple[int, int]] = {}
+        """Where the output of each node's start lies in its log, once the set-up has succeeded."""
         self._secrets = secrets
         self._patterns = patterns or LogPatterns()
         self._scanner = LogScanner(self._patterns, secrets)
@@ -86,6 +90,10 @@ class CrashTracker:
     def record_event(self, event: Op, cluster: Cluster | None = None) -> None:
         """Record an event of the history. The `cluster` is needed to tell what a node logs during a stop."""
         self.timeline.record_event(event)
+        if cluster is not None and not self._starts:
+            for node in cluster.nodes:
+                with open_log(cluster, node) as log:
+                    self._starts[node] = self._offsets.get(node, 0), log.seek(0, 2)
         if event.process == NEMESIS and cluster is not None and is_fault_start(event.f):
             self._scanner.mark_fault(cluster, event.time / 1e9)
             kind = get_fault_kind(parse_fault_name(event.f))
@@ -98,7 +106,9 @@ class CrashTracker:
         with open_log(cluster, node) as log, keep_out_of_names(self._secrets):
             begin = self._offsets.get(node, 0)
             if not (exit_.expected or exit_.lost):
-                cause = find_cause(log, begin, exit_.status, node, cluster.nodes, self._patterns.is_sidecar)
+                usual = self.start_lines.get(node) or hash_start_lines(log, *self._starts.get(node, (0, 0)))
+                is_sidecar = self._patterns.is_sidecar
+                cause = find_cause(log, begin, exit_.status, node, cluster.nodes, is_sidecar, {*usual})
                 facts = ExitRecord(at=seconds or 0.0)
                 if get_supervision(cluster, node) is not None and exit_.returncode is not None:
                     is_orderly = not is_fatal_signal(exit_.returncode) and all(
@@ -282,6 +292,15 @@ class CrashTracker:
         for crashes in groups.values():
             _report_crash(cluster, crashes, problems)
         self._scanner.report_errors(cluster, problems, self._stops.list_errors(), crash_names)
+
+
+def read_start_lines(cluster: Cluster) -> dict[str, list[int]]:
+    """Return the `hash_start_lines` of each node that has come through the set-up without an exit."""
+    found = {}
+    for node in sorted({*cluster.nodes} - {one.node for one in cluster.exits}):
+        with open_log(cluster, node) as log:
+            found[node] = hash_start_lines(log, 0, log.seek(0, 2))
+    return found
 
 
 def get_supervision(cluster: Cluster, node: str) -> Supervision | None:

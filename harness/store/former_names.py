@@ -110,7 +110,7 @@ def list_former_names(failure: Failure) -> list[str]:
     source, details = failure.source, failure.evidence.details if failure.evidence else {}
     error = source.error if failure.kind == kinds.CRASH and isinstance(source, ProblemRecord) else None
     if error is not None:
-        names = filter(None, (error.name, error.previous_name))
+        names = filter(None, (error.name, error.start_line_name, error.previous_name))
         return [_guess_former_name(kinds.join_key(kinds.CRASH, name)) for name in names]
     if failure.kind in _PATTERNS or source is None:
         return [_guess_former_name(failure.key)]
@@ -139,7 +139,7 @@ def get_symptom_name(names: Mapping[str, Sequence[str]], key: str) -> str:
 
 
 def map_former_names(results: Results) -> dict[str, str]:
-    """Map the keys that the run's crashes had under the naming rules of 0.2.0 and 0.3.0 to today's."""
+    """Map the keys that the run's crashes had under the naming rules of earlier releases to today's."""
 
     def get_key(problem: ProblemRecord) -> str:
         return list_problem_failures(problem)[0].key
@@ -150,7 +150,17 @@ def map_former_names(results: Results) -> dict[str, str]:
             keys[get_key(replace(one, error=None))] = get_key(one)
             if one.error.former_name:
                 keys[kinds.join_key(kinds.CRASH, one.error.former_name)] = get_key(one)
+    keys |= dict(list_renamed_crashes(results))
     return {old: new for old, new in keys.items() if old == new or old not in keys.values()}
+
+
+def list_renamed_crashes(results: Results) -> list[tuple[str, str]]:
+    """Return the old key and today's of each crash that was named after a line of a healthy start."""
+    return [
+        (kinds.join_key(kinds.CRASH, one.error.start_line_name), list_problem_failures(one)[0].key)
+        for one in results.problems
+        if one.kind == "crash" and one.error is not None and one.error.start_line_name
+    ]
 
 
 def list_matching_keys(results: Results, name: str) -> list[str]:
@@ -159,7 +169,7 @@ def list_matching_keys(results: Results, name: str) -> list[str]:
         keys = list_matching_keys(results, name.removesuffix(kinds.ALLOWED_SUFFIX))
         return [key + kinds.ALLOWED_SUFFIX for key in keys]
     if not name or kinds.is_key(name):
-        return [name]
+        return [*(new for old, new in list_renamed_crashes(results) if old == name), name]
     # Release 0.4.0 left a secret in a crash's name if it looked like a word.
     names = name, re.sub(r" \S*\(hidden\)\S*", "", hide_recent_secrets(name)).rstrip(" .,:;")
     failures = sorted(list_all_failures(results), key=lambda one: one.rank)

@@ -8,12 +8,18 @@ from types import SimpleNamespace
 
 import pytest
 
+from splitbrain.harness.history import History, Op
 from splitbrain.harness.judge.restarts import excuse_problem
+from splitbrain.harness.night.gate import Gate
+from splitbrain.harness.run.checking import check_history_and_decide_outcome
 from splitbrain.harness.run.exits import CrashTracker
 from splitbrain.harness.run.problems import Problems, to_problem_record
+from splitbrain.harness.store.signatures import list_keys, shows_symptom
+from splitbrain.harness.store.standings import KeptRecord
 from splitbrain.harness.systems.log_patterns import LogPatterns
 from splitbrain.harness.systems.patroni.adapter import Patroni
 from splitbrain.harness.worlds import Exit
+from tests.harness.night.test_gate import build_record
 from tests.support.commands import SPLITBRAIN, get_only_run, run, run_test
 
 SAMPLE = {path.stem: path.read_text() for path in Path(__file__).with_name("samples").iterdir()}
@@ -147,6 +153,46 @@ def test_a_failure_during_a_stop_or_a_kill_is_a_finding(report, text, status, re
     assert report((text, status), expected=True, returncode=returncode) == [
         ("logged", one, 1) for one in names
     ]
+
+
+SLF4J = 'SLF4J: Failed to load class "org.slf4j.impl.StaticLoggerBinder".\n'
+
+
+def crash_after_start(tmp_path, healthy, failed):
+    """Return the results of a run whose node logged `healthy` in the set-up, and `failed` after a kill."""
+    cluster = SimpleNamespace(nodes=["n1"], exits=[], get_log_path=tmp_path.joinpath)
+    tracker, problems = CrashTracker(), Problems()
+    (tmp_path / "n1").write_text(healthy)
+    tracker.record_event(Op(0, 0, "invoke", 0, "read"), cluster)
+    tracker.record_exit(cluster, Exit("n1", "killed by SIGKILL", expected=True), 1.0)
+    (tmp_path / "n1").write_text(healthy + failed)
+    tracker.record_exit(cluster, Exit("n1", "exit status 1", expected=False), 2.0)
+    tracker.report_crashes(cluster, problems)
+    return check_history_and_decide_outcome(History([]), [], [*problems])
+
+
+@pytest.mark.parametrize(
+    ("healthy", "failed", "name"),
+    [
+        (SLF4J, SLF4J, ""),
+        (SLF4J, f"WARN unable to load the snapshot\n{SLF4J}", ", unable to load the snapshot"),
+        ("12:00:01 ERROR no plugin 7 found\n", "12:03:44 ERROR no plugin 8 found\n", ""),
+        ("INFO serving\n", SLF4J, ", Failed to load class"),
+        ("ERROR cannot open /etc/extra.conf\n", "ERROR cannot open /data/wal\n", ", cannot open"),
+    ],
+)
+def test_a_line_of_a_healthy_start_is_no_cause(tmp_path, healthy, failed, name):
+    assert list_keys(crash_after_start(tmp_path, healthy, failed)) == [f"crash:exit status 1{name}"]
+
+
+def test_a_crash_that_was_kept_under_a_line_of_its_start_still_matches(tmp_path):
+    results, old = crash_after_start(tmp_path, SLF4J, SLF4J), "crash:exit status 1, Failed to load class"
+    assert shows_symptom(results, old)
+    assert not shows_symptom(results, "crash:exit status 1, disk full")
+    record = build_record("none")
+    for key, status in ((old, "open"), ("crash:exit status 1, disk full", "new")):
+        gate = Gate([KeptRecord(name="zk", system="zk", status="open", keys=(key,), needs=((),))])
+        assert [one.status for one in gate.list_standings(record, History([]), results)] == [status]
 
 
 def test_a_finding_is_still_ignored_by_its_former_name(report):
