@@ -55,6 +55,8 @@ class Header(msgspec.Struct, frozen=True, kw_only=True):
     writes: list[Write] = []
     """What an image of 0.4.0 has in place of `life`."""
     life: Life | None = None
+    start_lines: dict[str, list[int]] = {}
+    """What each node logged in its healthy start, so that such a line names no crash."""
     has_files: bool = True
     """False if the image was restored from a report. No cluster can start on it."""
 
@@ -124,7 +126,11 @@ def build_image(
         others = [work for work in life.maintenance if work not in owed]
         life = msgspec.structs.replace(life, maintenance=[*others, *owed], earlier=recording.life.maintenance)
     header = Header(
-        record=recording.record, adapter_state=recording.adapter_state, unjudged=unjudged, life=life
+        record=recording.record,
+        adapter_state=recording.adapter_state,
+        start_lines=recording.start_lines,
+        unjudged=unjudged,
+        life=life,
     )
     write_header(image, header)
     return losses

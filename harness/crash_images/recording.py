@@ -39,6 +39,7 @@ from splitbrain.harness.faults.operations import list_fault_operations
 from splitbrain.harness.faults.survival import Survival
 from splitbrain.harness.generator import Source
 from splitbrain.harness.history import History
+from splitbrain.harness.run.exits import read_start_lines
 from splitbrain.harness.runner import CheckedRun
 from splitbrain.harness.store import TestRecord
 from splitbrain.harness.store.unfinished import IMAGE_SCRATCH
@@ -85,6 +86,7 @@ class Recording:
     """Some of the files that were written through `mmap`."""
     has_all_writebacks: bool = True
     """False if the journal of a node with such files became full, so that its unseen pages are not known."""
+    start_lines: dict[str, list[int]] = field(default_factory=dict)
     draws: DrawLog = field(default_factory=DrawLog)
     protected: dict[str, list[str]] = field(default_factory=dict)
     """The protected services' replicas, for each kind of crash."""
@@ -164,6 +166,7 @@ class RunRecorder:
         self._journals: dict[str, dict[str, Any]] = {}
         self._adapter_state: dict[str, Any] = {}
         self._first_attributes = copy_plain_attributes(test.system)
+        self._start_lines: dict[str, list[int]] = {}
         self._obstacle = ""
         self._wiped_ns: int | None = None
 
@@ -173,6 +176,7 @@ class RunRecorder:
     async def begin(self, cluster: Cluster) -> None:
         assert isinstance(cluster, NetnsCluster)
         cluster.first_wipe_ns = None
+        self._start_lines = read_start_lines(cluster)
         self._adapter_state = find_changed_attributes(self._test.system, self._first_attributes)
         if POWER.name in list_promised_crashes(self._test):
             await cluster.delay_syncs(SYNC_SECONDS)
@@ -216,7 +220,7 @@ class RunRecorder:
         recording = Recording(
             directory, checked.run.record, self._zero_ns, self._end_ns, self._gaps, homes, self._adapter_state
         )
-        recording.draws = self.draws
+        recording.draws, recording.start_lines = self.draws, self._start_lines
         self._choose_crashes(recording)
         self._note_protected_services(recording)
         self._note_mapped_files(recording)

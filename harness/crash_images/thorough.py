@@ -154,6 +154,7 @@ def build_run(image: Path, header: Header, transfer: _Transfer = copy_tree) -> R
         [Operation(*write) for write in writes],
         reads=list_first_reads(test, events) if header.life or writes else (),
         unjudged=header.unjudged,
+        start_lines=header.start_lines,
     )
     test, draws = replace(test, resumption=continuation), DrawLog()
     if header.life is not None:
@@ -203,7 +204,7 @@ def record_recovery(
     if own.has_mapped_writes and not (first.has_mapped_writes and own.has_all_writebacks):
         own.crashes = tuple(crash for crash in own.crashes if crash != KILL.name)  # `triage` would trust it
     own.record, own.adapter_state = first.record, {**first.adapter_state, **own.adapter_state}
-    own.unjudged, own.life = header.unjudged, header.life
+    own.unjudged, own.life, own.start_lines = header.unjudged, header.life, header.start_lines
     crash_ns = own.zero_ns + run.test.resumption.events[-1].time if run.test.resumption else 0
     return checked.results, own if own.crashes and own.end_ns > crash_ns else None
 

@@ -39,6 +39,7 @@ from splitbrain.harness.night.trial import find_image_statistics
 from splitbrain.harness.store import FAILED, KEPT, Results, TestRecord
 from splitbrain.harness.store.failure_kinds import get_kind
 from splitbrain.harness.store.failures import list_verdict_failures
+from splitbrain.harness.store.former_names import list_renamed_crashes
 from splitbrain.harness.store.signatures import list_keys, list_red_failures
 from splitbrain.harness.store.standings import KeptRecord, Standing
 
@@ -79,6 +80,17 @@ def _build_record(entry: KeptFailure, system: str, project: Project) -> KeptReco
     )
 
 
+def _add_renamed_keys(kept: KeptRecord, results: Results) -> KeptRecord:
+    """Return the entry with today's key beside each that an earlier release gave to a crash of the run."""
+
+    def add(keys: tuple[str, ...]) -> tuple[str, ...]:
+        new = (key for old, key in list_renamed_crashes(results) if old in keys and key not in keys)
+        return (*keys, *dict.fromkeys(new))
+
+    extents = tuple(replace(extent, keys=add(extent.keys)) for extent in kept.extents)
+    return replace(kept, keys=add(kept.keys), consequences=add(kept.consequences), extents=extents)
+
+
 @dataclass(frozen=True)
 class Gate:
     """The kept failures of one system. It reads no file, so it also works on another machine."""
@@ -95,6 +107,8 @@ class Gate:
         """Return the standings of a run before its cross-checks, or those of a crash image."""
         if not self.kept or results.outcome not in FAILED:
             return []
+        if (renamed := [_add_renamed_keys(kept, results) for kept in self.kept]) != [*self.kept]:
+            return Gate(renamed).list_standings(record, history, results, origin)
         standings, suspects = [], _list_suspects(record, history, results)
         shown = {
             key: needs.list_fault_labels(history, results, key, record.roles) for key in list_keys(results)

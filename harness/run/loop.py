@@ -251,6 +251,7 @@ class _TestRunner:
         self.problems = Problems(list_third_party_nodes(test.system, test.options))
         self.collector = SecretCollector(test, directory)
         self.exits = CrashTracker(get_log_patterns(test.system), self.collector.secrets)
+        self.exits.start_lines = test.resumption.start_lines if test.resumption else {}
         self.exits.services = map_services(test.nodes, test.options.roles)
         self.phase = ""
         self._setup_status: str | None = None
