@@ -144,6 +144,8 @@ class CallWatcher:
                 return [[*place, now - seen] for place, seen in self._places.items()]
             case "record":
                 return {"now": now, "calls": self._log.read_page(request["start"]), "count": self._log.count}
+            case "load":
+                return self._responder.busy_seconds / max(now - self._responder.stopped_at, 1.0)
             case "follow":
                 self._followed.add_block_of(request["id"])
             case "arm":
@@ -154,7 +156,7 @@ class CallWatcher:
                 live = (one for one in self._connections.values() if not one.closed_ends)
                 return self._responder.start(request, [(one.caller, one.conversation) for one in live], now)
             case "accept":
-                return self._responder.stop()
+                return self._responder.stop(now)
             case "paused":
                 self._responder.paused = request["nodes"]
             case "disarm":
@@ -163,6 +165,11 @@ class CallWatcher:
             "now": now,
             "calls": [encode_call(fault.call)] if fault and fault.call and fault.call.fault else [],
         }
+
+    def note_work(self, seconds: float) -> None:
+        """Count time that the switch has spent on packets. Edited connections cost it more than others."""
+        if self._responder.stopped_at < math.inf:
+            self._responder.busy_seconds += seconds
 
     def inspect(self, frame: bytes, sender: str, receiver: str, now: float) -> None:
         """Put the frame into the outbox, unless a fault takes it."""

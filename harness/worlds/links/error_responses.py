@@ -44,6 +44,10 @@ class ErrorResponder:
         self.has_edited = False
         self.paused: Collection[str] = ()
         """The nodes whose requests pass, because only their kernels respond."""
+        self.stopped_at = math.inf
+        """When the last fault ended, if it or an earlier one has edited a connection."""
+        self.busy_seconds = 0.0
+        """How long the switch has worked on packets since then."""
         self._log = log
         self._now = 0.0
         self._traits = defaultdict[tuple[str, int], set[Trait]](set)
@@ -65,7 +69,8 @@ class ErrorResponder:
                     blocked.append((call.callee, conversation.port, _format_end(caller)))
         return blocked[:_BLOCKED_MAX]
 
-    def stop(self) -> dict[str, Any]:
+    def stop(self, now: float) -> dict[str, Any]:
+        self.stopped_at, self.busy_seconds = now if self.has_edited else math.inf, 0.0
         refusals, self.refusals = self.refusals, None
         return refusals.summarize() if refusals else {"fired": {}}
 

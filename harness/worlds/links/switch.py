@@ -208,7 +208,7 @@ class _PacketForwarder:
             try:
                 frame = sock.recv(FRAME_BYTES_MAX)
             except OSError:
-                return  # no more packets, or the port is gone
+                break  # no more packets, or the port is gone
             link = _Link(port, frame[RECEIVER])
             if link not in self._models:
                 continue
@@ -218,6 +218,7 @@ class _PacketForwarder:
                 self._empty_outbox(now)
             elif self._is_shaped(link, frame):
                 self._shape_frame(link, frame, now)
+        self._watcher.note_work(time.monotonic() - now)
 
     def _empty_outbox(self, now: float) -> None:
         for frame in self._watcher.release_due_frames(now):

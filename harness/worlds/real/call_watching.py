@@ -99,6 +99,7 @@ class CallWatching(BridgedCluster):
         return {
             "calls": calls,
             "left_out": first["count"] - len(calls),
+            "switch_load": await self._ask_watcher("load"),
         }
 
     async def _ask_watcher(self, step: str, **arguments: object) -> Any:

@@ -262,6 +262,17 @@ def test_an_edited_connection_passes_a_long_response_at_once_in_its_own_segments
     assert sum(len(one.payload) for one in list_sent_segments(watcher, 2)) == 32 << 10
 
 
+@pytest.mark.parametrize(("data", "load"), [(POST, 0.8), (b"unknown", 0)])
+def test_the_switch_reports_its_load_since_the_errors_if_it_edits_a_connection(watcher, data, load):
+    connection = Connection(watcher)
+    refuse(watcher)
+    connection.send("api", data)
+    watcher.note_work(5)
+    watcher.handle_request({"step": "accept"}, 10)
+    watcher.note_work(8)
+    assert watcher.handle_request({"step": "load"}, 20) == load
+
+
 def test_a_body_that_looks_like_a_request_is_not_refused(watcher):
     connection = Connection(watcher)
     connection.send("api", b"PUT / HTTP/1.1\r\nContent-Length: 999\r\n\r\n")
