@@ -125,7 +125,7 @@ def describe_plan_progress(view: NightView) -> Iterator[str]:
             f"{skipped or ' ' + summarize(record).headline}"
         )
     under_way = sum(one.state == "in progress" for one in view.unjudged)
-    if under_way:
+    if under_way and not view.has_ended:
         yield f"{pluralize(under_way, 'run')} {'is' if under_way == 1 else 'are'} in progress."
 
 
