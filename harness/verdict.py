@@ -29,7 +29,7 @@ CONTROL_SECONDS = "control seconds"
 EXCUSED_BY = "excused by"
 """The key in `Verdict.details` that lists the kinds of problem, such as "crash", after which the violations
 prove nothing."""
-LIVENESS_EXCUSES = ("crowded", "speed", "client", "clock", "tracer", "probe")
+LIVENESS_EXCUSES = ("crowded", "speed", "client", "clock", "tracer", "probe", "switch")
 """The kinds of problem that excuse every verdict on liveness (`harness.judge.doubts`)."""
 
 TESTED = "tested"

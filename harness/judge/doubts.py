@@ -36,12 +36,13 @@ _EXCUSE_REASONS = {
     "speed": "the cluster ran faster than normal",
     "client": "the client program had broken",
     "clock": "the heal had set a clock back",
+    "switch": "splitbrain's own switch could not keep up with the traffic",
     "tracer": "the tracer may have crashed a node",
     "probe": "a health probe had restarted a node",
     "interrupted": "the run was interrupted before the longest wait was over",
 }
 
-PRECAUTIONS = ("speed", "clock")
+PRECAUTIONS = ("speed", "clock", "switch")
 """The problems that count only in a run that has missed a time bound."""
 
 OVERLOADED = "overloaded"
@@ -216,7 +217,7 @@ def _list_excusing_problem_kinds(verdict: Verdict) -> Sequence[str]:
     if "crash" in excuses:
         excuses = [*excuses, "tracer"]
     return (
-        [*excuses, "speed", "client", "clock", "tracer", "probe"]
+        [*excuses, "speed", "client", "clock", "tracer", "probe", "switch"]
         if "crowded" in excuses or verdict.outcome == "liveness"
         else excuses
     )

@@ -40,7 +40,7 @@ SURVIVES = "survives"
 
 OUTAGES = ("crash", "recovery", "no-success", "probe")
 """The problems of a system that has stopped serving."""
-_OF_THE_SYSTEM = (*OUTAGES, "violation", "crowded", "speed", "clock")
+_OF_THE_SYSTEM = (*OUTAGES, "violation", "crowded", "speed", "clock", "switch")
 """The problems that report a failure of the system, or doubt one."""
 
 _SAFETY_ONLY = Excuse("exemption", "safety-only", "The system need not recover from one of the faults.")

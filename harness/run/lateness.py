@@ -28,6 +28,8 @@ if TYPE_CHECKING:
 
 
 _STREAK_MIN = 3
+_SWITCH_LOAD_MAX = 0.75
+"""One connection whose ends take turns with the switch stays below this, even in a busy loop."""
 
 
 class Overtime:
@@ -82,6 +84,13 @@ class UnfamiliarResponses:
             habit = UNCLEAR_RESPONSES[last.code][0]
             message = f"{last.node} kept {habit}, so it may have been serving: {last.error}"
             problems.add("client", message, code=last.code, node=last.node)
+
+
+def note_busy_switch(problems: Problems, load: float) -> None:
+    """Add a problem if the switch, since the last error responses, has worked for most of the time."""
+    if load >= _SWITCH_LOAD_MAX:
+        why = f"splitbrain's own switch was busy for {load:.0%} of the time after the error responses"
+        problems.add("switch", f"A time bound was missed. This proves nothing, because {why}. Lower the rate")
 
 
 def note_clock_setback(problems: Problems, setbacks: Sequence[ClockSetback], since_ns: int) -> None:

@@ -65,6 +65,7 @@ from splitbrain.harness.run.exits import CrashTracker
 from splitbrain.harness.run.final_phase import HasLongFinalPhase
 from splitbrain.harness.run.harm_watch import HarmWatch
 from splitbrain.harness.run.last_wait import may_finish_wait
+from splitbrain.harness.run.lateness import note_busy_switch
 from splitbrain.harness.run.measured_writes import MeasuredWrites
 from splitbrain.harness.run.phases import PhaseRunner, get_burst_size
 from splitbrain.harness.run.probe_restarts import report_probe_restarts
@@ -388,6 +389,7 @@ class _TestRunner:
             try:
                 record = await cluster.fetch_calls(asyncio.get_running_loop().time() - recorder.now() / 1e9)
                 calls.write(self.directory, msgspec.convert(record, calls.CallRecord))
+                note_busy_switch(self.problems, record.get("switch_load", 0.0))
             except (OSError, InjectionError) as error:
                 self.problems.add("store", f"{calls.FILE}: {error}")
 

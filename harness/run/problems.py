@@ -27,6 +27,7 @@ ProblemKind = Literal[
     "speed",
     "client",
     "clock",
+    "switch",
     "tracer",
     "probe",
     "doubt",
@@ -57,6 +58,7 @@ class Problem:
         speed        a higher speed excuses a missed time bound (`harness.run.speed`)
         client       the clients' process broke or froze, which excuses every missed time bound
         clock        the heal set a clock back, which excuses a missed time bound
+        switch       a time bound was missed while the harness's switch was the bottleneck
         tracer       Go's runtime failed after a goroutine was held, which excuses every missed time bound
         probe        a health probe restarted a node before its time was up, which excuses a missed time bound
         doubt        something that a pass needs was not seen; it excuses nothing, and names the remedy

@@ -132,6 +132,7 @@ KINDS: Mapping[str, FailureKind] = {
     ),
     "no-verdict:speed": FailureKind("A time bound was missed at a higher speed"),
     "no-verdict:clock": FailureKind("A time bound was missed after a clock was set back"),
+    "no-verdict:switch": FailureKind("A time bound was missed while splitbrain's own switch was saturated"),
     "no-verdict:tracer": FailureKind("Go's runtime failed after a goroutine was held"),
     "no-verdict:client": FailureKind("The client program broke"),
     "no-verdict:store": FailureKind("The store could not be written"),
