@@ -121,6 +121,16 @@ def test_a_simulated_run_of_a_python_adapter(project):
 
 
 @pytest.mark.nightly
+def test_the_log_of_reruns_that_cannot_start_is_printed_in_lines(project):
+    project.plant(FORGETS_AT_RESTART=1)
+    project.test(KILL)
+    (project.path / "tally.py").write_text(r"raise SystemExit('first\nsecond \x1b[2J')")
+    done = project.splitbrain("keep", "store/latest", "--reason=x", "--trust", "--jobs=1")
+    error = done.stderr.partition("no rerun could start")[2]
+    assert done.returncode == 5 and "first\n" in error and "\\n" not in error and "\x1b" not in error, error
+
+
+@pytest.mark.nightly
 def test_ctrl_c_leaves_nothing(project):
     project.plant(FORGETS_AT_RESTART=1)
     project.test(KILL)
