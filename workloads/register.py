@@ -141,9 +141,9 @@ class Register(Workload):
         kept = LastReadsAreComplete(
             "showed the run's first write", partial(_shows_first_write, test), key=KEPT_KEY
         )
-        visible = require_visible_writes(test, "write")
         # An unwritable key comes first, because it explains the errors of the last writes.
-        return [*visible, kept] if _can_lag_hide_loss(test) else [OldDataIsServed(KEPT_KEY), *visible]
+        common = [OldDataIsServed(KEPT_KEY), *require_visible_writes(test, "write")]
+        return [*common, kept] if _can_lag_hide_loss(test) else common
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         promise, options = test.promise, test.options

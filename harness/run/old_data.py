@@ -9,7 +9,8 @@ the recovery. The reads are limited to a few rounds.
 from __future__ import annotations
 
 import itertools
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from functools import partial
 from typing import Protocol, runtime_checkable
 
 from splitbrain.harness import generator as gen
@@ -37,49 +38,62 @@ class KeepsOldData(Protocol):
 
 
 async def revisit_old_data(test: Test, driver: PhaseDriver) -> None:
+    """Read and update the kept value, and then write the keys that have had only errors since the heal."""
+    if not isinstance(test.workload, KeepsOldData):
+        return
+    kept = test.workload.find_kept_write(test, driver.baseline)
+    if kept is not None and not await _revisit_kept_value(test, driver, kept):
+        return
+    # A write would hide that eventual replicas differ. The simulator inspects the servers' data itself.
+    if test.is_simulated or (test.promise is not None and test.promise.is_eventual):
+        return
+    values = itertools.count(_UNUSED_VALUE)
+    for key in list_abandoned_keys(driver)[:_ABANDONED_KEYS_MAX]:
+        if not await _retry(test, driver, partial(_write, test, driver, key, values), is_owed=True):
+            return
+
+
+async def _revisit_kept_value(test: Test, driver: PhaseDriver, kept: Op) -> bool:
     """Read the kept value on each node. If it is intact, update it and read it again.
 
     Under eventual consistency, only that update shows whether updates have an effect. If the value may have
-    been lost, a new key therefore takes its place.
+    been lost, a new key therefore takes its place. Return False if the update has failed.
     """
-    workload = test.workload
-    kept = workload.find_kept_write(test, driver.baseline) if isinstance(workload, KeepsOldData) else None
-    if kept is None:
-        return
-    threads = range(min(test.concurrency, len(test.options.client_nodes)))
-    key, value = kept.key, kept.value
+    key, value, values = kept.key, kept.value, itertools.count(kept.value + 1)
 
     async def read() -> list[Op]:
         reads = gen.each_thread(Operation("read", key=key))
-        return await _collect_successes(driver, gen.on_threads(threads.__contains__, reads))
+        return await _collect_successes(driver, gen.on_threads(_list_threads(test).__contains__, reads))
 
     async def update() -> list[Op]:
-        nonlocal value
-        for thread in threads:
-            value += 1
-            write = gen.on_threads({thread}.__contains__, Operation("write", value, key))
-            if successes := await _collect_successes(driver, write):
-                return successes
-        return []
+        return await _write(test, driver, key, values)
 
     reads = await _retry(test, driver, read)
     needs_substitute = test.promise is not None and test.promise.is_eventual and bool(test.promise.unless)
     if needs_substitute and reads and all(one.value is None for one in reads):
         key = f"{key}-again"
-        await _retry(test, driver, update)
+        value = next((one.value for one in await _retry(test, driver, update)), value)
         await driver.idle_until(driver.now() + gen.nanoseconds(_AGE_SECONDS))
         reads = await _retry(test, driver, read)
-    if reads and all(one.value == value for one in reads):
-        if not await _retry(test, driver, update, is_owed=True):
-            return
+    if not (reads and all(one.value == value for one in reads)):
+        return True
+    if is_updated := bool(await _retry(test, driver, update, is_owed=True)):
         await _retry(test, driver, read)
-    if test.promise is not None and test.promise.is_eventual:  # a write would hide that replicas differ
-        return
-    value = _UNUSED_VALUE
-    for abandoned in list_abandoned_keys(driver)[:_ABANDONED_KEYS_MAX]:
-        key = abandoned
-        if not await _retry(test, driver, update, is_owed=True):
-            return
+    return is_updated
+
+
+def _list_threads(test: Test) -> range:
+    """Return one thread for each node that has a client."""
+    return range(min(test.concurrency, len(test.options.client_nodes)))
+
+
+async def _write(test: Test, driver: PhaseDriver, key: int | str | None, values: Iterator[int]) -> list[Op]:
+    """Write the next value through each node in turn, until one accepts it."""
+    for thread in _list_threads(test):
+        write = gen.on_threads({thread}.__contains__, Operation("write", next(values), key))
+        if successes := await _collect_successes(driver, write):
+            return successes
+    return []
 
 
 async def _retry(
