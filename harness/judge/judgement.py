@@ -22,6 +22,7 @@ from splitbrain.harness.judge.outages import SURVIVES, ExemptOutages, note_unsur
 from splitbrain.harness.judge.outcomes import WEIGHT, problem_to_outcome, verdict_to_outcome
 from splitbrain.harness.store import KEPT, Outcome, ProblemRecord, Results
 from splitbrain.harness.store.anomalies import classify_anomalies
+from splitbrain.harness.store.signatures import THIRD_PARTY
 from splitbrain.harness.verdict import TESTED, UNTESTED, UNTESTED_RECOVERY, Verdict
 
 _TOLERATING_RULES = ("restart-policy", "ignored-log", restarts.EARLY_START)
@@ -153,10 +154,10 @@ def _list_reasons(
     verdicts: Sequence[Verdict], problems: Sequence[ProblemRecord]
 ) -> Iterator[tuple[Outcome, str]]:
     """Yield the outcome of each verdict and problem. Of equally severe ones, the first explains most."""
-    for problem in sorted(problems, key=lambda one: one.kind != "client"):
+    for problem in sorted(problems, key=lambda one: (one.code != third_party.DOWN, one.kind != "client")):
         if problem.excuse is None:
             yield problem_to_outcome(problem), problem.message
-        elif problem.excuse.rule in (restarts.MAY_GO_ON, third_party.DOUBT):
+        elif problem.excuse.rule in (restarts.MAY_GO_ON, THIRD_PARTY):
             yield "unknown", f"{problem.message.removesuffix('.')}. {problem.excuse.reason}"
     for verdict in sorted(verdicts, key=_rank_violation):
         if verdict.excuse is None or verdict.valid == "allowed":

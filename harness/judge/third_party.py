@@ -19,17 +19,16 @@ from msgspec.structs import replace
 
 from splitbrain.harness.judge import causes, doubts, restarts
 from splitbrain.harness.store import ProblemRecord
+from splitbrain.harness.store.signatures import THIRD_PARTY
 from splitbrain.harness.verdict import FINDINGS, OUTAGE_PROVEN_AT, Excuse, Verdict
 
 BACK, DOWN = "third-party-back", "third-party-down"
 """The codes of a third-party service's failure, by whether the service was ready at the end of the run."""
-DOUBT = "third-party"
-"""The name of the doubts of both rules."""
 
 _EXCUSES = {
     BACK: Excuse("exemption", BACK, "It is another project's program, and it came back."),
     DOWN: Excuse(
-        "doubt", DOUBT, "It is another project's program, so the run has no verdict on its callers."
+        "doubt", THIRD_PARTY, "It is another project's program, so the run has no verdict on its callers."
     ),
 }
 _TITLES = {BACK: "crashed", DOWN: "stayed down"}
@@ -47,11 +46,13 @@ def excuse_failures(
     for failure in list_failures(problems):
         reason = f"This proves nothing, because the third-party service {failure.node} {_describe(failure)}."
         problems = [
-            replace(one, excuse=Excuse("doubt", DOUBT, reason)) if _may_cause_problem(failure, one) else one
+            replace(one, excuse=Excuse("doubt", THIRD_PARTY, reason))
+            if _may_cause_problem(failure, one)
+            else one
             for one in problems
         ]
         verdicts = [
-            causes.doubt(one, DOUBT, reason) if _may_cause_violation(failure, one) else one
+            causes.doubt(one, THIRD_PARTY, reason) if _may_cause_violation(failure, one) else one
             for one in verdicts
         ]
     return verdicts, problems
@@ -65,7 +66,10 @@ def report_findings(problems: Sequence[ProblemRecord]) -> list[Verdict]:
         messages[f"The third-party service {service} {_describe(failure)}"] = failure.message
     return [
         Verdict(
-            checker=DOUBT, valid="valid", summary=f"{title}.", details={FINDINGS: {title: f"{title}: {text}"}}
+            checker=THIRD_PARTY,
+            valid="valid",
+            summary=f"{title}.",
+            details={FINDINGS: {title: f"{title}: {text}"}},
         )
         for title, text in messages.items()
     ]

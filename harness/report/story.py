@@ -5,6 +5,7 @@ The report's first screen, the terminal and issue.md all show this one `Story`.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -34,6 +35,8 @@ from splitbrain.harness.store.signatures import choose_title, list_keys
 from splitbrain.harness.terminal import make_printable
 from splitbrain.harness.verdict import ADVICE
 
+_THIRD_PARTY_REMEDY = re.compile(r"If \S+ is another project's program, .*")
+"""The end of a problem's message, from `harness.run.dependencies`."""
 TERMINAL_LINES_MAX = 10
 _LINE_LENGTH_MAX = 400
 _REPORT_SECONDS_MAX = 2.0
@@ -133,7 +136,9 @@ def analyze(run: StoredRun) -> Analysis:
 def read_terminal_lines(directory: Path, lines_max: int = TERMINAL_LINES_MAX, symptom: str = "") -> list[str]:
     """Return the story of the run in `directory` without its headline, or [] if it has none."""
     story = read_story(directory, symptom)
-    return story.format_lines(lines_max) if story else []
+    lines = story.format_lines(lines_max) if story else []
+    remedies = filter(_THIRD_PARTY_REMEDY.fullmatch, story.proof if story else ())
+    return [*lines, *(make_printable(one) for one in remedies if one not in "".join(lines))]
 
 
 def read_story(directory: Path, key: str = "") -> Story | None:
@@ -187,6 +192,9 @@ def _build_story(run: StoredRun, logs: Sequence[Log], main: Explanation | None) 
             "" if finding.reason else finding.evidence.summary,
             why,
         ]
+    proof[1:1] = _THIRD_PARTY_REMEDY.findall(
+        "\n".join(one.message for one in list_deciding_problems(results))
+    )[:1]
     returns = NodeReturns(None if explanation.has_routing_clients(run) else run.history, spans)
     own = list_keys(results)
     return Story(

@@ -57,7 +57,7 @@ def mark_failures(test: Test, cluster: Cluster, problems: Problems, unready: Col
             is_back = is_crash and node not in unready and cluster.is_process_running(node)
             return replace(problem, code=BACK if is_back else DOWN)
         if name := next(filter(None, map(services.get, [node] if is_crash else [node, *unready])), None):
-            remedy = f"If {name} is another project's program, set service.{name}.third_party = true"
+            remedy = f"If {name} is another project's program, set service.{name}.third_party = true."
             return replace(problem, message=f"{problem.message.removesuffix('.')}. {remedy}")
         return problem
 

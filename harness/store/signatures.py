@@ -50,6 +50,8 @@ from splitbrain.harness.systems.known import KnownResult
 from splitbrain.harness.verdict import LIVENESS_EXCUSES, Verdict
 
 LACKS_EVIDENCE_LABEL = "unknown: evidence"
+THIRD_PARTY = "third-party"
+"""The name of the doubts of `harness.judge.third_party`."""
 
 
 def list_red_failures(results: Results) -> list[Failure]:
@@ -199,6 +201,8 @@ def _list_inconclusive_reasons(results: Results) -> Iterator[str]:
     if results.outcome == "setup failed":  # its reasons vary too much; the summary has this one
         yield NOT_SET_UP
         return
+    if any(one.excuse and one.excuse.rule == THIRD_PARTY for one in results.problems):  # it explains the rest
+        yield join_key(NO_VERDICT, "A third-party service failed")
     yield from (_name_reason(one) for one in results.problems if one.excuse is None)
     unknown = [one for one in results.verdicts if one.valid == "unknown" and one.excuse is None]
     for verdict in sorted(unknown, key=lambda one: one.checker != "evidence"):

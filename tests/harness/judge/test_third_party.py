@@ -19,6 +19,7 @@ from splitbrain.harness.night.plan import PlanError
 from splitbrain.harness.store import ProblemRecord
 from splitbrain.harness.store.coverage import collect_findings
 from splitbrain.harness.store.exits import ExitRecord
+from splitbrain.harness.store.signatures import list_keys
 from splitbrain.harness.systems.described.system import create_system_from_file
 from splitbrain.harness.systems.options import Options, Roles
 from splitbrain.harness.test import Environment
@@ -91,6 +92,8 @@ def test_its_failure_puts_in_doubt_only_what_it_can_have_caused(other, if_down, 
         results = judge_run(History([]), verdicts, problems)
         assert (results.outcome, [*collect_findings(results.verdicts)]) == (outcome, [title])
         assert judge_run(History([]), verdicts, results.problems).outcome == outcome
+        if (code, outcome) == (DOWN, "unknown"):
+            assert "db-1" in results.summary and "A third-party service failed" in list_keys(results)[0]
 
 
 def test_its_finding_is_no_evidence_for_a_pass():
@@ -144,6 +147,7 @@ def run_shop(directory, text, db, api, nemesis):
 @pytest.mark.parametrize(
     ("keys", "db", "api", "outcome"),
     [
+        (MARKED, "shouts", "correct", "valid"),
         (MARKED, "refuses", "correct", "unknown"),
         (MARKED, "hangs", "correct", "unknown"),
         (MARKED + 'service.api.restart = "always"', "refuses", "exits", "unknown"),
@@ -152,7 +156,6 @@ def run_shop(directory, text, db, api, nemesis):
         (MARKED, "forgets", "correct", "invalid"),
         (MARKED, "correct", "stuck", "no liveness"),
         (MARKED + PROXY, "correct", "stuck", "no liveness"),
-        (MARKED, "shouts", "correct", "valid"),
         (MARKED, "shouts", "shouts", "invalid"),
         ("", "shouts", "correct", "invalid"),
         ("", "refuses", "correct", "crashed"),
@@ -167,6 +170,8 @@ def test_a_kill_of_the_database(tmp_path, keys, db, api, outcome):
     assert results.outcome == outcome, results.summary
     assert (STAYED_DOWN in collect_findings(results.verdicts)) == (stays_down and bool(keys))
     assert ("service.db.third_party = true" in results.summary) == (stays_down and not keys)
+    if stays_down and not keys:
+        assert "service.db.third_party = true" in (tmp_path / "store/latest/issue.md").read_text()
     assert bool(results.log_findings) == (db == "shouts" and bool(keys))
 
 
