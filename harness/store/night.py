@@ -357,7 +357,7 @@ class EntryRecord(msgspec.Struct, kw_only=True):
     @property
     def failures(self) -> list[Outcome]:
         """The outcomes of `list_runs_without_pass`."""
-        return [*filter(None, (run.counted_outcome for run in self.list_runs_without_pass()))]
+        return [run.counted_outcome or "unknown" for run in self.list_runs_without_pass()]
 
     def list_runs_without_pass(self) -> list[RunRecord]:
         """Return the entry's runs that have an outcome, and did not pass.
