@@ -10,7 +10,7 @@ Verifies
       requested. No `use` of a token succeeds after the resource has accepted a greater token. No `observe`,
       which returns the holder's token or null, returns a token less than one that was already known;
     - with `free_seconds`: once the last fault has healed and the system serves again, no acquire is refused
-      more than that long after the lock was last acquired.
+      more than that long after the lock was last acquired or used.
 
 Does not verify
     that a lock is free as soon as it is released, or that the operations are linearizable. For locks that
@@ -73,6 +73,8 @@ class Locks:
     """The time within which a lock must be free again after its holder goes silent. None: not checked."""
     requires_expiry: bool = False
     """Whether a lock that is not freed is a failure of liveness, which fails a run without any promise."""
+    advice_if_taken: str = ""
+    """What follows the report of a lock that is not freed, such as the setting behind `free_seconds`."""
 
     @property
     def name(self) -> str:
@@ -98,9 +100,9 @@ class Locks:
             if exclusive and pairs:
                 evidence.append(lock.build_overlap_evidence(*pairs[0]))
             if self.free_seconds is not None:
-                evidence += lock.check_for_stuck_lock(
-                    _find_first_success_after_heal_ns(history), self.free_seconds
-                )
+                since_ns = _find_first_success_after_heal_ns(history)
+                evidence += lock.check_for_stuck_lock(since_ns, self.free_seconds, self.advice_if_taken)
+        evidence.sort(key=lambda one: one.kind in _TIMED_KINDS)
         stuck = [one for one in evidence if self.requires_expiry and one.kind in _TIMED_KINDS]
         evidence = stuck or evidence
         overlapping = sum(len(pairs) for pairs, _ in overlaps)
@@ -200,8 +202,9 @@ class _LockHistory:
         asked = rows[np.array([name == "acquire" for name in f], np.bool_)]
         refused = operations.outcome[asked] == FAIL
         self.refused_row: _Ints = asked[refused]
-        self.taken_row: _Ints = asked[~refused]
-        """The acquires that succeeded or are indeterminate."""
+        renewals = rows[happened & np.array([reclaimed and name == "use" for name in f], np.bool_)]
+        self.taken_row: _Ints = np.concatenate((asked[~refused], renewals))
+        """The acquires that succeeded or are indeterminate, and such uses, which may renew a lease."""
         observed: _Ints = rows[ok & np.array([name == "observe" for name in f], np.bool_)]
         shown = history.results(operations.take(observed))
         self.observe_row: _Ints = observed[[at for at, one in enumerate(shown) if one is not None]]
@@ -277,12 +280,14 @@ class _LockHistory:
                 found.append(self._build_evidence(kind, text, [int(rows[one]), int(rows[other])]))
         return found + self._check_observed_fencing_tokens()
 
-    def check_for_stuck_lock(self, since_ns: int | None, free_seconds: float) -> list[Evidence]:
+    def check_for_stuck_lock(
+        self, since_ns: int | None, free_seconds: float, advice: str = ""
+    ) -> list[Evidence]:
         """Return evidence of an acquire that was refused although the lock should have been free.
 
         `since_ns` is the time at which the system recovered. The lock should be free `free_seconds` after
-        that time, or after the last acquire that may have succeeded, whichever is later. Nothing is checked
-        if `since_ns` is None.
+        that time, or after the last acquire or use that may have succeeded, whichever is later. Nothing is
+        checked if `since_ns` is None.
         """
         if since_ns is None:
             return []
@@ -297,6 +302,7 @@ class _LockHistory:
             return []
         seconds = (int(time[operations.invoke[row]]) - last_ns) / 1e9
         text = f"{self._describe_operation(row)}, although for {seconds:.1f} s no client had acquired it"
+        text += f". {advice.removesuffix('.')}" if advice else ""
         return [self._build_evidence("lock is not free", text, [row])]
 
     def _check_observed_fencing_tokens(self) -> list[Evidence]:

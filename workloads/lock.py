@@ -8,6 +8,7 @@ greater token has been used.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from functools import partial
 from operator import attrgetter, eq
@@ -34,7 +35,9 @@ SLOW, SLOW_NS = 3, 5_000_000_000
 """One holder in `SLOW` stalls for `SLOW_NS` before its first write, as in a long garbage collection. That is
 longer than a session's TTL."""
 FREE_SECONDS = 6.0
-"""The maximum time for which a silent client keeps a lock."""
+"""The maximum time for which a silent client keeps a lock, unless the promise has a longer `lease`."""
+_EXPIRY_SECONDS = 1.0
+"""How late a system may notice that a lease has ended."""
 READS = 0.2
 """The share of reads among the operations of clients without a lock. Reads show that a node serves, even
 while other clients hold all locks."""
@@ -56,7 +59,7 @@ class Lock(Workload):
     )
 
     def generator(self, test: Test) -> Source:
-        return LockGenerator()
+        return LockGenerator(adds_keys=_get_free_seconds(test) > FREE_SECONDS)
 
     def final_generator(self, test: Test) -> Source:
         """Make each client acquire, use and release a private lock once.
@@ -70,7 +73,7 @@ class Lock(Workload):
 
     def get_seconds_to_run_after_heal(self, test: Test) -> float:
         # Long enough to see that the locks of silent clients are released.
-        return FREE_SECONDS + 2.0
+        return _get_wait_seconds(test) + 2.0
 
     def make_probe_operation(self) -> Operation:
         return Operation("read", key="probe")
@@ -81,10 +84,10 @@ class Lock(Workload):
         )
 
     def list_requirements(self, test: Test) -> Sequence[Requirement]:
-        return [OperationsRecover(["acquire"], grace_seconds=FREE_SECONDS, on_every_node=False)]
+        return [OperationsRecover(["acquire"], grace_seconds=_get_wait_seconds(test), on_every_node=False)]
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        return Locks(fencing=True, free_seconds=FREE_SECONDS), *build_common_checkers(test)
+        return _build_checker(test, fencing=True), *build_common_checkers(test)
 
 
 class Mutex(Lock):
@@ -109,7 +112,31 @@ class Mutex(Lock):
     def checkers(self, test: Test) -> Sequence[Checker]:
         # A system that allows two holders must still free the lock of a silent client.
         allows_overlap = test.promise is not None and not test.promise.given
-        return Locks(free_seconds=FREE_SECONDS, requires_expiry=allows_overlap), *build_common_checkers(test)
+        return _build_checker(test, requires_expiry=allows_overlap), *build_common_checkers(test)
+
+
+def _get_free_seconds(test: Test) -> float:
+    """Return how soon an abandoned lock must be free. A holder that stalls may keep a short lease alive."""
+    lease = test.promise.lease if test.promise else None
+    return math.inf if lease == "none" else max(FREE_SECONDS, (lease or 0.0) + _EXPIRY_SECONDS)
+
+
+def _get_wait_seconds(test: Test) -> float:
+    seconds = _get_free_seconds(test)
+    return FREE_SECONDS if math.isinf(seconds) else seconds
+
+
+def _build_checker(test: Test, *, fencing: bool = False, requires_expiry: bool = False) -> Locks:
+    if test.promise and isinstance(test.promise.lease, int | float):
+        advice = f"The promise's `lease` is {test.promise.lease:g} s."
+    else:
+        advice = (
+            f"By default, a lock must be free after {FREE_SECONDS:g} s. If that is wrong, give the promise "
+            f'a `lease`, as in promises.{test.workload.name}.lease = "30s", or "none" if it never ends.'
+        )
+    return Locks(
+        fencing, free_seconds=_get_free_seconds(test), requires_expiry=requires_expiry, advice_if_taken=advice
+    )
 
 
 class LockClient:
@@ -163,6 +190,10 @@ class LockGenerator(msgspec.Struct, frozen=True):
     own: str = ""
     """If set, the only key to lock. The generator ends after one hold of it."""
     over: bool = False
+    adds_keys: bool = False
+    """Whether an abandoned lock stays taken for long. Half of the acquires then go to newer locks."""
+    abandoned: int = 0
+    """How many operations may have left a lock taken, if `adds_keys`."""
 
     def op(self, context: Context) -> Step:
         ready = [one for one in self.held if context.is_free(one.process)]
@@ -180,6 +211,8 @@ class LockGenerator(msgspec.Struct, frozen=True):
         if not self.own and context.random.random() < READS:
             return Operation("read", None, "probe", context.random.choice(others), context.time), self
         key = self.own or f"l{context.random.randrange(KEYS)}"
+        if self.abandoned and context.random.random() < 0.5:
+            key += f"-{self.abandoned}"
         return Operation("acquire", None, key, context.random.choice(others), context.time), self
 
     def _use_or_release_lock(self, lock: HeldLock, time: int) -> Step:
@@ -199,7 +232,8 @@ class LockGenerator(msgspec.Struct, frozen=True):
             uses = 1 + draw % USES_MAX
             new = HeldLock(event.process, str(event.key), event.value, uses, context.time + thinks)
             return msgspec.structs.replace(self, held=(*self.held, new))
-        if event.type == "info" and any(one.process == event.process for one in self.held):
+        is_abandoned = event.type == "info" or (event.type, event.f) == ("fail", "release")
+        if is_abandoned and isinstance(event.process, int):
             rest = tuple(one for one in self.held if one.process != event.process)
-            return msgspec.structs.replace(self, held=rest)
+            return msgspec.structs.replace(self, held=rest, abandoned=self.abandoned + self.adds_keys)
         return self

@@ -8,6 +8,7 @@ Rules
 2. A window that permits anything ends those checks, and the verdict says what was not judged. So does a loss
    in a history that cannot be weakened.
 3. What a fault cannot have caused counts in any case (`causes.py`).
+4. An exemption without `permits_loss` excuses only the outage (`outages.py`), and no violation.
 """
 
 from __future__ import annotations
@@ -69,24 +70,20 @@ class _CheckerUnderTerms:
         verdict = self.checker.check(history)
         if not isinstance(verdict, Verdict):  # the caller explains that mistake
             return verdict
+        terms = replace(self.terms, unless=[one for one in self.terms.unless if one.permits_loss])
         if verdict.valid == "invalid":
-            verdict = self._excuse(history, verdict)
-        elif (
-            (verdict.valid, verdict.outcome) == ("unknown", "safety")
-            and verdict.evidence
-            and self.terms.unless
-        ):
-            verdict = _Violation(self.checker, self.terms, history, verdict).judge_possible_loss()
-        verdict = remarks.note_untested_durability(history, self.terms, verdict)
-        fatal = replace(self.terms, unless=[one for one in self.terms.unless if not one.recovers])
-        ends = [one for one in list_windows(history, fatal) if one.exemption] if fatal.unless else []
+            verdict = self._excuse(history, verdict, terms)
+        elif (verdict.valid, verdict.outcome) == ("unknown", "safety") and verdict.evidence and terms.unless:
+            verdict = _Violation(self.checker, terms, history, verdict).judge_possible_loss()
+        verdict = remarks.note_untested_durability(history, terms, verdict)
+        fatal = [one for one in self.terms.unless if not one.recovers]
+        ends = list_windows(history, replace(terms, unless=fatal, roles=replace(terms.roles, survives={})))
         if not (ends and self.terms.given):
             return verdict
         details = {**verdict.details, RECOVERY_EXEMPT_FROM: ends[0].begin_ns / 1e9}
         return structs.replace(verdict, recovery_exempt=True, details=details)
 
-    def _excuse(self, history: History, found: Verdict) -> Verdict:
-        terms = self.terms
+    def _excuse(self, history: History, found: Verdict, terms: Terms) -> Verdict:
         if found.outcome == "test":
             return found
         if found.outcome == "liveness":  # only `survives` concerns it

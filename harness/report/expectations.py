@@ -11,6 +11,7 @@ from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.report.outage_evidence import find_outage_evidence
 from splitbrain.harness.report.raft_rules import RULES
 from splitbrain.harness.store import Results, TestRecord
+from splitbrain.harness.store.signatures import list_keys
 from splitbrain.harness.store.spec import IDLE
 from splitbrain.harness.workload_profile import find_profile
 
@@ -58,6 +59,8 @@ def describe_expectation(test: TestRecord | None, results: Results) -> str:
     broken = {one.checker for one in results.verdicts if one.valid == "invalid"}
     if broken == {"replicas"}:
         return "After the last fault has ended, all replicas come to hold the same data."
+    if list_keys(results) == ["locks:lock-is-not-free"]:
+        return "A lock that its holder has abandoned becomes free again."
     if broken == {"harm"}:
         return "Faults cause no lasting latency, busy loop or leak, and a node exits on its stop signal."
     if broken == {"assertions"}:

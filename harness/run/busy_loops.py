@@ -67,7 +67,7 @@ def find_busy_loops(
 
 
 def _is_busy(sample: Sample, cores_min: float) -> bool:
-    is_demanding = sample.cores >= _BUSY_CORES or sample.cores + sample.waiting >= _BUSY_DEMAND
+    is_demanding = sample.cores >= _BUSY_CORES or sample.cores + (sample.waiting or 0.0) >= _BUSY_DEMAND
     return is_demanding and sample.cores >= max(_CORES_MIN, cores_min)
 
 
@@ -126,6 +126,6 @@ def _find_loop_during_fault(
 
 
 def _describe_use(samples: Sequence[Sample]) -> str:
-    cores, waiting = median(one.cores for one in samples), median(one.waiting for one in samples)
+    cores, waiting = median(one.cores for one in samples), median(one.waiting or 0.0 for one in samples)
     crowding = " (and waited for more on this busy machine)" if waiting >= 0.2 else ""
     return f"{cores:.0%} of a core{crowding}"

@@ -5,6 +5,7 @@ Hunts and script replays run many clusters at once, and use this. Other runs hol
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping, Sequence
 
 from splitbrain.harness.judge.doubts import CROWDED as CROWDED
@@ -49,4 +50,6 @@ class CpuLoadMonitor:
 
 
 def _was_cpu_saturated_between(earlier: load.CpuSample, later: load.CpuSample) -> bool:
+    if not later.total_ticks:  # the system has no counters, which is no sign of idle processors
+        return os.getloadavg()[0] >= SATURATED * (os.cpu_count() or 1)
     return (later.compute_load_since(earlier) or 0.0) >= SATURATED

@@ -56,9 +56,11 @@ def find_leaks(
     calm = [period for period in periods if period.kind in ("baseline", "recovery")]
     for node, samples in record.nodes.items():
         for _, group in groupby(samples, key=lambda sample: sample.process):
-            life = [*group]
+            life = [sample for sample in group if sample.accepted is not None]  # rule 3 needs that count
             for field, noun in _RESOURCES.items():
-                levels = _measure_levels(calm, life, field)
+                levels = _measure_levels(
+                    calm, [one for one in life if getattr(one, field) is not None], field
+                )
                 if steps := _list_leaking_steps(levels, field):
                     first = levels[0].sample
                     sentence = (
@@ -73,7 +75,7 @@ def _measure_levels(periods: Sequence[Period], life: Sequence[Sample], field: st
     parts = [
         (period, some) for period in periods if (some := select_samples(life, period.begin_ns, period.end_ns))
     ]
-    highest = accumulate((sample.accepted for sample in life), max)
+    highest = accumulate((sample.accepted or 0 for sample in life), max)
     peaks = dict(zip((sample.end for sample in life), highest, strict=True))
     levels: list[_Level] = []
     for period, samples in reversed(parts):
@@ -132,8 +134,9 @@ def _measure_steps(levels: Sequence[_Level], field: str) -> Iterator[tuple[_Leve
 def _measure_own_growth(before: _Level, after: _Level, field: str) -> float:
     """Return the growth of a count, without what newly accepted connections explain (rule 3)."""
     old, new = before.sample, after.sample
+    assert old.accepted is not None and new.accepted is not None
     explained: float = max(0, new.accepted - old.accepted)
-    if field == "descriptors" and new.threads > old.threads:
+    if field == "descriptors" and new.descriptors is not None and new.threads > old.threads:
         servers = min(explained, new.threads - old.threads)
         explained += 2 * servers * max(0, new.descriptors - new.accepted) / new.threads
     return after.lowest - before.lowest - explained

@@ -63,7 +63,7 @@ class Sampler:
                     end=round(now, 3),
                     process=usage.process,
                     cores=round(usage.cores, 3),
-                    waiting=round(usage.waiting, 3),
+                    waiting=None if usage.waiting is None else round(usage.waiting, 3),
                     threads=usage.threads,
                     descriptors=usage.descriptors,
                     accepted=usage.accepted,

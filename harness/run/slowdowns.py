@@ -5,7 +5,8 @@ Rules
 1. Each operation is compared with its own latency before the faults: on all nodes together, and then on
    each node. The reference is the slowest node's, because leadership may move.
 2. A rise does not count as far as the machine's load explains it. The control is the time in which the
-   nodes' inits respond, and the time that the nodes' threads wait for a processor.
+   nodes' inits respond, and the time that the nodes' threads wait for a processor. If they could not be
+   measured, they may explain any rise.
 3. A latency that is falling comes from a backlog that drains.
 4. A larger response may take longer in proportion, as a read of a growing set does.
 """
@@ -14,6 +15,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
+from math import inf
 from statistics import fmean, median
 from typing import NamedTuple
 
@@ -144,7 +146,7 @@ class SlowdownSearch:
     def _estimate_load_seconds(self, readings: Sequence[Reading]) -> float:
         """Return how much latency the machine's load may have added during the readings (rule 2)."""
         samples = {one for reading in readings for one in self._select_samples(reading.begin, reading.end)}
-        waited = sum(one.waiting * (one.end - one.begin) for one in samples)
+        waited = sum(inf if one.waiting is None else one.waiting * (one.end - one.begin) for one in samples)
         answers = self._thinning * sum(
             len(self._answers.between(int(reading.begin * 1e9), int(reading.end * 1e9)))
             for reading in readings

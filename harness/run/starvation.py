@@ -3,7 +3,8 @@
 Rules
 -----
 1. The time that the nodes waited for a processor is taken off an outage. It counts twice, because the samples
-   miss short-lived threads and the simulated disk. Delayed and missing samples count too.
+   miss short-lived threads and the simulated disk. Delayed and missing samples count too, and so do those
+   without a waiting time.
 2. A node's threads also wait side by side while it serves well. If the responses were prompt, nodes that were
    no busier than before the faults therefore explain at most half of an outage. That does not hold for a
    restarted node that never idles.
@@ -69,10 +70,11 @@ class Starvation:
         usual, unusual, unseen = np.zeros((3, _STEPS))
         is_prompt = self._were_responses_prompt(since, until)
         for node, during in running.items():
-            begins, ends, waits, delays = np.array([(s.begin, s.end, s.waiting, s.delay) for s in during]).T
+            rows = [(one.begin, one.end, one.waiting, one.delay) for one in during]
+            begins, ends, waits, delays = np.array(rows, float).T  # None becomes NaN
             at = np.minimum(ends.searchsorted(times), len(during) - 1)
-            is_sampled = (begins[at] <= times) & (times <= ends[at])
-            lost = _WAIT_WEIGHT * waits + delays / np.maximum(ends - begins, 0.001)
+            is_sampled = (begins[at] <= times) & (times <= ends[at]) & ~np.isnan(waits[at])
+            lost = _WAIT_WEIGHT * np.nan_to_num(waits) + delays / np.maximum(ends - begins, 0.001)
             unseen += ~is_sampled
             if is_prompt and not self._is_busier(node, during) and not self._may_be_starting(node, during):
                 usual += lost[at]
@@ -98,4 +100,5 @@ class Starvation:
 
 
 def _count_runnable_threads(samples: Sequence[Sample]) -> float:
-    return median(one.cores + one.waiting for one in samples)
+    """Return the median. Where the waiting time is unknown, that is a lower bound."""
+    return median(one.cores + (one.waiting or 0.0) for one in samples)

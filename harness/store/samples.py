@@ -22,18 +22,18 @@ _Count = Annotated[int, msgspec.Meta(ge=0, le=10**9)]
 
 
 class Sample(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """One `ProcessUsage` of a node. Times are seconds since the run began."""
+    """One `ProcessUsage` of a node. Times are seconds since the run began, and None means not measured."""
 
     begin: _Amount
     end: _Amount
     process: _Count
     cores: _Amount
-    waiting: _Amount
+    waiting: _Amount | None
     threads: _Count
-    descriptors: _Count
+    descriptors: _Count | None
     delay: _Amount
     """The time that the init took to respond, without its work. It rises with the machine's load."""
-    accepted: _Count = 0
+    accepted: _Count | None = 0
 
 
 class SampleRecord(msgspec.Struct, frozen=True, kw_only=True):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Literal
 
@@ -73,12 +74,16 @@ class Exemption:
     covers_clean_stops: bool = True
     """Whether a graceful stop that ends with status 0 counts as a crash. For a system file it does not. A
     loss in such a stop then breaks the promise if `window_seconds` is set, and is otherwise a finding."""
+    permits_loss: bool = True
+    """False if the fault only ends the duty to recover, with `recovers=False`. All data must then last."""
 
     def __post_init__(self) -> None:
         if self.after not in ("crash", "power cut", "failover"):
             raise ValueError(
                 f'an Exemption is after a "crash", a "power cut" or a "failover", not {self.after!r}'
             )
+        if self.recovers and not self.permits_loss:
+            raise ValueError("an Exemption with permits_loss=False excuses nothing; add recovers=False")
 
     def __str__(self) -> str:
         victims = " or ".join(self.nodes) or "a node"
@@ -123,6 +128,14 @@ class Promise:
     was read but never acknowledged."""
     cutoff_seconds: float | None = None
     """How long a node that is cut off from all others may keep serving. It holds even without `given`."""
+    lease: float | Literal["none"] | None = None
+    """For `lock` and `mutex`, the seconds for which a silent client keeps a lock, or "none" if it may keep it
+    for ever. By default, a lock must be free after 6 seconds."""
+
+    def __post_init__(self) -> None:
+        lease = self.lease
+        if not (lease in (None, "none") or (isinstance(lease, int | float) and 0 <= lease < math.inf)):
+            raise ValueError(f'the `lease` of a Promise is a number of seconds or "none", not {lease!r}')
 
     @property
     def is_unconditional(self) -> bool:
@@ -130,7 +143,7 @@ class Promise:
 
         A violation of such a promise never gets the lenient verdict `allowed`.
         """
-        return self.given and self.durable_reads and not self.unless
+        return self.given and self.durable_reads and not any(one.permits_loss for one in self.unless)
 
     @property
     def forbids_stale_reads(self) -> bool:
@@ -144,11 +157,13 @@ class Promise:
 
     def __str__(self) -> str:
         text = f"{self.sentence.removesuffix('.')} ({self.source})." if self.source else self.sentence
-        if self.unless:
-            is_narrow = all(one.only_loses_writes for one in self.unless)
+        if losses := [one for one in self.unless if one.permits_loss]:
+            is_narrow = all(one.only_loses_writes for one in losses)
             limit = "Earlier writes may be lost in" if is_narrow else "Not promised after"
-            text = f"{text.removesuffix('.')}. {limit} {' or '.join(map(str, self.unless))}."
+            text = f"{text.removesuffix('.')}. {limit} {' or '.join(map(str, losses))}."
             text += " The system must still recover." * all(one.recovers for one in self.unless)
+        if outages := [str(one) for one in self.unless if not one.permits_loss]:
+            text = f"{text.removesuffix('.')}. It need not recover from {' or '.join(outages)}."
         return text if self.given else f"Not promised, though many rely on it: {text}"
 
     # The names of earlier releases.

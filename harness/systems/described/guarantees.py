@@ -6,10 +6,11 @@ import os
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, Literal
 
 import msgspec
 
+from splitbrain.harness.durations import convert_to_seconds
 from splitbrain.harness.faults.survival import find_unknown_kind_error
 from splitbrain.harness.systems import AvailabilityPromise, Exemption, Promise
 from splitbrain.harness.systems.described.reading import (
@@ -56,6 +57,7 @@ class _Promise(msgspec.Struct, forbid_unknown_fields=True):
     staleness: str | float | None = None
     unless: Any = None
     loses: str | float | None = None
+    lease: str | float | None = None
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -154,8 +156,20 @@ def _read_promises(
             if staleness is None
             else reader.read_seconds(staleness, f"promises.{name}.staleness"),
             unless=_read_exemptions(reader, one, f"promises.{name}"),
+            lease=None if one.lease is None else _read_lease(reader, one.lease, name),
         )
     return promises
+
+
+def _read_lease(reader: Reader, given: str | float, workload: str) -> float | Literal["none"]:
+    key = f"promises.{workload}.lease"
+    if find_profile(workload).guarantee != find_profile("lock").guarantee:
+        raise reader.fail(key, "only the workloads lock and mutex have a lease")
+    if given == "none":
+        return "none"
+    if (seconds := convert_to_seconds(given)) is None:
+        raise reader.fail(key, f'must be a time like "30s", or "none" if locks never expire, not {given!r}')
+    return seconds
 
 
 def _read_exemptions(reader: Reader, promise: _Promise, key: str) -> tuple[Exemption, ...]:

@@ -172,18 +172,19 @@ class Galera(System):
 
 
 def _list_exemptions(options: Options) -> tuple[Exemption, ...]:
-    """Return the faults after which Galera's documentation permits the loss of data.
+    """Return the faults after which Galera's documentation permits an outage, or the loss of data.
 
     A cluster of several nodes survives the crash of one node. If two are down at once it may lose its quorum,
-    and an operator may have to bootstrap it again. A single node may lose data in a crash or a power cut,
-    depending on the setting `innodb_flush_log_at_trx_commit`.
+    and an operator may have to bootstrap it again. Whether a crash or a power cut may then take data, as it
+    may from a single node, depends on `innodb_flush_log_at_trx_commit`. In containers it is unknown.
     """
-    if len(options.nodes) > 1:
-        return (Exemption("crash", ONE_CRASH, count=2, recovers=False),)
-    flushes = collect_setting_values(options, "innodb_flush_log_at_trx_commit", "1")
-    if "0" in flushes:
-        return (Exemption("crash", FLUSH),)
-    return (Exemption("power cut", FLUSH),) if "2" in flushes else ()
+    count = min(len(options.nodes), 2)
+    default = "0" if options.adopted and count > 1 else "1"
+    flushes = collect_setting_values(options, "innodb_flush_log_at_trx_commit", default)
+    found = [Exemption("crash", ONE_CRASH, count, recovers=False, permits_loss=False)] if count > 1 else []
+    if flushes & {"0", "2"}:
+        found.append(Exemption("crash" if "0" in flushes else "power cut", FLUSH, count))
+    return tuple(found)
 
 
 async def _log_in_and_create_table(cluster: Cluster, node: str) -> str:

@@ -72,7 +72,9 @@ class Kafka(System):
         if awaits_all:  # a transactional producer accepts nothing else
             promises["kafka-txn"] = ATOMIC
         if awaits_all and is_clean:
-            unless = (UNSYNCED, ONLY_REPLICA) if may_be_alone else (UNSYNCED,)
+            may_be_unsynced = collect_setting_values(options, "log.flush.interval.messages", "") != {"1"}
+            power_cut = replace(UNSYNCED, permits_loss=may_be_unsynced)
+            unless = (power_cut, ONLY_REPLICA) if may_be_alone else (power_cut,)
             return {name: replace(one, unless=unless) for name, one in promises.items()}
         setting = "unclean.leader.election.enable=true" if awaits_all else "acks=1"
         return {

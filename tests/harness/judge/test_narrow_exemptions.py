@@ -11,8 +11,10 @@ from splitbrain.harness.judge.exemptions import apply_terms
 from splitbrain.harness.judge.judgement import judge_run
 from splitbrain.harness.judge.losses import find_lost_writes
 from splitbrain.harness.judge.windows import Terms
+from splitbrain.harness.store import ProblemRecord
 from splitbrain.harness.store.coverage import collect_findings
-from splitbrain.harness.systems.options import Roles
+from splitbrain.harness.systems.galera.adapter import Galera
+from splitbrain.harness.systems.options import Options, Roles
 from splitbrain.harness.verdict import UNTESTED
 
 NODES = ("api", "db")
@@ -99,6 +101,28 @@ def test_a_busy_machine_explains_only_a_short_delay_of_a_flush(kept, outcome):
     history = build_history([*adds, *fault(), ("read", None, None, "ok", [*range(kept)])])
     verdict = apply_terms(SetFull(), unless(loses=3)).check(history)
     assert judge_run(history, [verdict], [], was_saturated=True).outcome == outcome
+
+
+@pytest.mark.parametrize(
+    ("flush", "kind", "outcome"),
+    [
+        ("1", "kill", "invalid"),
+        ("1", "power", "invalid"),
+        ("2", "kill", "invalid"),
+        ("2", "power", "allowed"),
+        ("0", "kill", "allowed"),
+    ],
+)
+def test_galera_may_stay_down_but_loses_only_what_it_has_not_flushed(flush, kind, outcome):
+    options = Options(NODES, NODES, extra={"innodb_flush_log_at_trx_commit": flush})
+    terms = Terms(NODES, unless=Galera().promises(options)["set"].unless)
+    adds = [("add", None, one, "ok", one) for one in range(20)]
+    crash = [(f"{verb}-{kind}", None, None, "info", {"nodes": [*NODES]}) for verb in ("start", "stop")]
+    outage = ProblemRecord(kind="recovery", message="db does not serve")
+    for kept, expected in ((18, outcome), (20, "valid")):
+        history = build_history([*adds, *crash, ("read", None, None, "ok", [*range(kept)])])
+        verdict = apply_terms(SetFull(), terms).check(history)
+        assert judge_run(history, [verdict], [outage]).outcome == expected
 
 
 def test_an_unsurvived_fault_hides_no_doubt():

@@ -1,5 +1,7 @@
 """Saturated processors put only those outages in doubt that the nodes' waits can explain."""
 
+import os
+
 import pytest
 
 from splitbrain.checkers.evidence.checker import EvidenceForPass
@@ -9,9 +11,11 @@ from splitbrain.checkers.service import ServiceOverTime
 from splitbrain.harness.run.checking import check_history_on_shared_machine
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.starvation import Starvation
+from splitbrain.harness.store import samples
 from splitbrain.harness.store.samples import Sample
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.availability import AvailabilityPromise
+from splitbrain.harness.worlds.node import usage
 from tests.support.absences import NODES, build_history, down, lose
 
 DEADLINE = 4
@@ -53,6 +57,22 @@ def test_a_doubt_covers_only_what_the_waits_explain(monkeypatch, kind, waiting_b
     results = check_history_on_shared_machine(history, [checker], [], False, monitor)
     rechecked = check_history_on_shared_machine(history, [checker], results.problems, False, None)
     assert results.outcome == rechecked.outcome == outcome
+
+
+@pytest.mark.parametrize(("waiting", "is_explained"), [(None, True), (0.0, False)])
+def test_a_wait_that_was_not_measured_proves_no_outage(tmp_path, waiting, is_explained):
+    taken = [Sample(at, at + 1, 0, 0.1, waiting, 4, 9, 0.001) for at in range(30)]
+    samples.write(tmp_path, samples.SampleRecord(nodes={"n1": taken}))
+    history = build_outage("mid-run", 30)[1]
+    assert Starvation(history, samples.read(tmp_path).nodes).can_explain(5, 30, DEADLINE) == is_explained
+
+
+@pytest.mark.parametrize("lack", ["", "too many threads", "no schedstat"])
+def test_the_meter_gives_none_for_what_it_cannot_measure(monkeypatch, lack):
+    monkeypatch.setattr(usage, "list_processes", lambda: [os.getpid()])
+    monkeypatch.setattr(usage, "_read_waiting_ns", lambda pid: [] if lack == "no schedstat" else [(pid, 0)])
+    monkeypatch.setattr(usage, "_THREADS_READ_MAX", 0 if lack == "too many threads" else 10_000)
+    assert usage.UsageMeter().measure(())["waiting"] == (None if lack else 0)
 
 
 @pytest.mark.parametrize(("waiting", "is_explained"), [(0.9, True), (0.3, False)])

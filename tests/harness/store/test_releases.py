@@ -17,12 +17,12 @@ from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.store import (
     EXIT_CODES,
     calls,
-    formats,
     night,
     places,
     protocol_trace,
     repeats,
     run_directory,
+    samples,
 )
 from splitbrain.harness.store.failure_kinds import format_title, is_key
 from splitbrain.harness.store.setup_record import SetupRecord
@@ -171,6 +171,9 @@ def assert_contains(found, stored):
         ("format-5/night.json", lambda path: night.read(path.parent)),
         ("format-5/test.json", lambda path: run_directory.read_test_record(path.parent)),
         ("format-5/runs.jsonl", lambda path: next(iter(digests.read(path.parent).values()))),
+        ("format-7/lease/test.json", lambda path: run_directory.read_test_record(path.parent)),
+        ("format-7/planned-exits/verdicts.json", lambda path: run_directory.read_results(path.parent)),
+        ("format-7/samples.json", lambda path: samples.read(path.parent)),
         ("format-6/night.json", lambda path: night.read(path.parent)),
         ("format-6/runs/wan-gossip/test.json", lambda path: run_directory.read_test_record(path.parent)),
     ],
@@ -188,7 +191,7 @@ def test_a_file_opens_whole(name, read):
 def test_a_run_with_a_clean_stop_keeps_its_finding(capsys):
     run = Path(shutil.copytree(RELEASES / "format-6/runs/clean-stop", "run"))
     record, results = run_directory.read_test_record(run), run_directory.read_results(run)
-    assert (record.history_format, results.format) == (formats.HISTORY, formats.VERDICTS)
+    assert (record.history_format, results.format) == (5, 5)
     assert_contains(msgspec.to_builtins(results), json.loads((run / "verdicts.json").read_text()))
     assert main(["check", str(run)]) == 0
     assert "finding: A graceful stop lost acknowledged writes" in capsys.readouterr().out

@@ -62,7 +62,10 @@ def options(words: str, nodes: int = 3) -> Options:
         ("zookeeper", 3, "", None),
         ("zookeeper", 3, ">forceSync=no", "power cut"),
         ("zookeeper", 3, "java -Dzookeeper.forceSync=no", "power cut"),
-        ("galera", 3, "", "crash"),
+        ("galera", 3, "", None),
+        ("galera", 3, "innodb_flush_log_at_trx_commit=0", "crash"),
+        ("kafka", 3, "log.flush.interval.messages=10", "power cut"),
+        ("kafka", 3, "log.flush.interval.messages=1", None),
         ("galera", 1, "", None),
         ("galera", 1, "innodb_flush_log_at_trx_commit=0", "crash"),
         ("galera", 1, ">innodb_flush_log_at_trx_commit=2", "power cut"),
@@ -72,7 +75,7 @@ def test_a_setting_that_weakens_durability_weakens_every_promise(
     system: str, nodes: int, words: str, after: str | None
 ) -> None:
     for promise in registry.create_system(system).promises(options(words, nodes)).values():
-        assert [one.after for one in promise.unless] == ([after] if after else [])
+        assert [one.after for one in promise.unless if one.permits_loss] == ([after] if after else [])
 
 
 @pytest.mark.parametrize(
