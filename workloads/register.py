@@ -172,7 +172,7 @@ def _can_lag_hide_loss(test: Test) -> bool:
         promise is not None
         and promise.given
         and promise.durable_reads
-        and all(one.only_loses_writes for one in promise.unless)
+        and all(one.only_loses_writes or not one.permits_loss for one in promise.unless)
         and not promise.forbids_stale_reads
         and not promise.is_eventual
         and promise.staleness is None

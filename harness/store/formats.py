@@ -15,16 +15,17 @@ import msgspec
 from splitbrain.harness.store import ownership, paths
 from splitbrain.harness.store.errors import NewerFormat, StoreError
 
-TEST = 6
+TEST = 7
 """test.json. Format 1 has no `judging`; `harness.execution.recheck` completes it. Format 2 has no
 `judging.evidence`, `share`, `roles` or options for Kubernetes, format 3 no `egress` or
 `said.works_without_messages`, format 4 no `fallback` or `origin`, and format 5 no `said.membership.wan`,
-and no `covers_clean_stops` in exemptions."""
+and no `covers_clean_stops` in exemptions. Format 6 has no `lease` or `permits_loss` in its promise."""
 FIRST_TEST_WITH_ORIGIN = 5
-VERDICTS = 5
+VERDICTS = 6
 """verdicts.json. Format 1 has no `tested` or `untested`, and `harness.old_messages` derives its codes.
 In format 2, an error has no `former_name`. Format 3 has no excuses, and names failures in English.
-Format 4 has no `doubts` or findings in verdicts, and no `mismatch` in standings."""
+Format 4 has no `doubts` or findings in verdicts, and no `mismatch` in standings. Format 5 has no periods in
+exits, and no `start_line_name` in errors."""
 HISTORY = 5
 """history.jsonl. Each of its lines is an event, so test.json holds its version. Format 1 has no codes,
 and format 2 no responses, and no `fault_id`, which tells overlapping faults apart. Format 3 has no
@@ -61,8 +62,8 @@ PLACES = 2
 EMBEDDED_RUN = 2
 """The archive in report.html. Its first member, format.json, holds the version. Format 1 has no scripts or
 scenarios."""
-SAMPLES = 1
-"""samples.json."""
+SAMPLES = 2
+"""samples.json. Format 1 has 0 in place of a figure that was not measured."""
 SIGHTINGS = 1
 """sightings.json."""
 

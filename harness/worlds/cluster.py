@@ -74,11 +74,11 @@ class ProcessUsage:
     """A number that changes when the node's main process is started again."""
     cores: float
     """The average number of threads that ran."""
-    waiting: float
-    """The average number of threads that waited for a processor."""
+    waiting: float | None
+    """The average number of threads that waited for a processor. None always means not measured."""
     threads: int
-    descriptors: int
-    accepted: int
+    descriptors: int | None
+    accepted: int | None
     """The open TCP connections that others have made to the node."""
     cost_seconds: float
     """The processor time that the measurement took."""

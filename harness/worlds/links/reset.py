@@ -113,15 +113,16 @@ def count_listening_sockets() -> int:
     return count
 
 
-def count_accepted_connections() -> int:
-    """Return the number of established TCP connections to listening ports here, or 0 without sock_diag."""
+def count_accepted_connections() -> int | None:
+    """Return the number of established TCP connections to listening ports here, or None without sock_diag."""
     count = 0
     with suppress(OSError), socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_SOCK_DIAG) as kernel:
         for family in (socket.AF_INET, socket.AF_INET6):
             if ports := {socket_id[:2] for socket_id in _list_connections(kernel, family, _LISTENING)}:
                 established = _list_connections(kernel, family, _ESTABLISHED)
                 count += sum(socket_id[:2] in ports for socket_id in established)
-    return count
+        return count
+    return None
 
 
 def explain_why_unavailable() -> str | None:
