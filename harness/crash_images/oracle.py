@@ -2,21 +2,21 @@
 
 The reruns of a failed image cannot show that it was built wrongly, because they build it in the same way. So
 this check shares no code with `rebuild`. The expected contents are the real files that the recorded run has
-left, and the journal only says since when each of them has been safe.
+left, and the journal only says since when each of them has been safe. For a second crash, they are also the
+real files on which the recovery began, if it has changed them only after that crash.
 """
 
 from __future__ import annotations
 
-import filecmp
 import math
 import os
-import stat
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from itertools import takewhile
 from pathlib import Path, PurePosixPath
 
 from splitbrain.harness.crash_images.points import Point
-from splitbrain.harness.crash_images.recording import Recording
+from splitbrain.harness.crash_images.recording import Recording, compute_digest, list_regular_files
 from splitbrain.harness.worlds.disk.journal import Kind, Record, SyncScope
 
 _Key = int | PurePosixPath
@@ -34,19 +34,34 @@ class WrongImage(Exception):
 def verify_image(recording: Recording, point: Point, image: Path) -> None:
     """Raise WrongImage if the point's image lacks a file that its crash cannot take, or a part of one."""
     for node in recording.complete:
-        needs_sync = point.is_power_cut and node in recording.list_victims(point.crash)
-        safe_since = _find_safe_times(recording.read_journal(node), needs_sync=needs_sync)
-        real = recording.directory / "nodes" / node / "data"
-        for file in sorted(real.rglob("*")):
-            status, path = file.lstat(), PurePosixPath(file.relative_to(real))
-            keys: list[_Key] = [status.st_ino, path, *path.parents]
-            if stat.S_ISREG(status.st_mode) and all(safe_since[key] <= point.time_ns for key in keys):
-                copy = image / "nodes" / node / "data" / path
-                if not (copy.is_file() and filecmp.cmp(file, copy, shallow=False)):
-                    raise WrongImage(
-                        f"splitbrain has built an image without the intact data/{path} of {node}, which no "
-                        "crash could have taken; that is a bug in splitbrain, and not in the system"
-                    )
+        for path, digest in _iter_safe_files(recording, point, node):
+            copy = image / "nodes" / node / "data" / path
+            if not (copy.is_file() and compute_digest(copy) == digest):
+                raise WrongImage(
+                    f"splitbrain has built an image without the intact data/{path} of {node}, which no "
+                    "crash could have taken; that is a bug in splitbrain, and not in the system"
+                )
+
+
+def _iter_safe_files(recording: Recording, point: Point, node: str) -> Iterator[tuple[PurePosixPath, bytes]]:
+    """Yield the path and the digest of each file that the node must have in the point's image."""
+    needs_sync = point.is_power_cut and node in recording.list_victims(point.crash)
+    safe_since = _find_safe_times(recording.read_journal(node), needs_sync=needs_sync)
+    real = recording.directory / "nodes" / node / "data"
+    for path, inode in list_regular_files(real):
+        if _get_time(safe_since, path, inode) <= point.time_ns:
+            yield path, compute_digest(real / path)
+    if point.guess is None:  # a guess changes the pages that are written back later
+        earlier = takewhile(lambda record: record.time_ns <= point.time_ns, recording.read_journal(node))
+        changed = _find_safe_times(earlier, needs_sync=False)
+        for path, inode, digest in recording.first_files.get(node, ()):
+            if _get_time(safe_since, path, inode) and not _get_time(changed, path, inode):
+                yield path, digest
+
+
+def _get_time(times: defaultdict[_Key, float], path: PurePosixPath, inode: int) -> float:
+    keys: list[_Key] = [inode, path, *path.parents]
+    return max(times[key] for key in keys)
 
 
 def _find_safe_times(records: Iterable[Record], *, needs_sync: bool) -> defaultdict[_Key, float]:

@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import asyncio
 import filecmp
+import hashlib
 import math
 import os
 import stat
@@ -25,7 +26,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 from tempfile import TemporaryDirectory
 from typing import Any
 
@@ -102,6 +103,8 @@ class Recording:
     """The protected replicas that the plan could have named."""
     complete: list[str] = field(default_factory=list)
     """The nodes whose journals lead to the directories that they have left."""
+    first_files: dict[str, list[tuple[PurePosixPath, int, bytes]]] = field(default_factory=dict)
+    """For a recovery, the path, inode and digest of each file that a node had before its start."""
 
     def list_victims(self, crash: str) -> list[str]:
         return [node for node in self.record.nodes if node not in self.protected.get(crash, ())]
@@ -168,6 +171,7 @@ class RunRecorder:
         self._first_attributes = copy_plain_attributes(test.system)
         self._start_lines: dict[str, list[int]] = {}
         self._obstacle = ""
+        self._first_files: dict[str, list[tuple[PurePosixPath, int, bytes]]] = {}
         self._wiped_ns: int | None = None
 
     def follow_workload(self, source: Source) -> Source:
@@ -176,6 +180,10 @@ class RunRecorder:
     async def begin(self, cluster: Cluster) -> None:
         assert isinstance(cluster, NetnsCluster)
         cluster.first_wipe_ns = None
+        for node in (*cluster.nodes, *cluster.list_spared_services()) if self._test.resumption else ():
+            data = cluster.get_log_path(node).with_name("data")
+            files = list_regular_files(data)
+            self._first_files[node] = [(path, inode, compute_digest(data / path)) for path, inode in files]
         self._start_lines = read_start_lines(cluster)
         self._adapter_state = find_changed_attributes(self._test.system, self._first_attributes)
         if POWER.name in list_promised_crashes(self._test):
@@ -221,6 +229,7 @@ class RunRecorder:
             directory, checked.run.record, self._zero_ns, self._end_ns, self._gaps, homes, self._adapter_state
         )
         recording.draws, recording.start_lines = self.draws, self._start_lines
+        recording.first_files = self._first_files
         self._choose_crashes(recording)
         self._note_protected_services(recording)
         self._note_mapped_files(recording)
@@ -369,3 +378,14 @@ def find_difference(one: Path, other: Path) -> Path | None:
         return min(ours ^ theirs)
     files = (path for path in sorted(ours) if stat.S_ISREG((one / path).lstat().st_mode))
     return next((path for path in files if not filecmp.cmp(one / path, other / path, shallow=False)), None)
+
+
+def list_regular_files(directory: Path) -> list[tuple[PurePosixPath, int]]:
+    """Return the relative path and the inode number of each regular file below a directory."""
+    statuses = ((PurePosixPath(path.relative_to(directory)), path.lstat()) for path in directory.rglob("*"))
+    return sorted((path, status.st_ino) for path, status in statuses if stat.S_ISREG(status.st_mode))
+
+
+def compute_digest(file: Path) -> bytes:
+    with file.open("rb") as stream:
+        return hashlib.file_digest(stream, "sha256").digest()

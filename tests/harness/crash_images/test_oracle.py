@@ -4,7 +4,7 @@ import os
 import shutil
 import sys
 import time
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 from random import Random
 from types import SimpleNamespace
 
@@ -15,7 +15,7 @@ from splitbrain.harness.cli import main
 from splitbrain.harness.crash_images import image
 from splitbrain.harness.crash_images.oracle import WrongImage, verify_image
 from splitbrain.harness.crash_images.points import Point
-from splitbrain.harness.crash_images.recording import Recording
+from splitbrain.harness.crash_images.recording import Recording, compute_digest
 from splitbrain.harness.crash_images.second_crashes import SecondCrashes
 from splitbrain.harness.worlds.capabilities import DISK_JOURNAL
 from splitbrain.harness.worlds.disk import journal
@@ -85,6 +85,21 @@ def test_only_a_file_that_no_crash_can_take_is_demanded(
         assert refused == ([] if first is None else [*range(first, 60)])
 
 
+@pytest.mark.parametrize("change", [Kind.WRITE, Kind.REMOVE])
+def test_a_second_crash_demands_the_first_files_until_the_recovery_changes_them(tmp_path, change):
+    (tmp_path / "nodes/n1/data").mkdir(parents=True)
+    (copy := tmp_path / "image/nodes/n1/data/ids").parent.mkdir(parents=True)
+    (tmp_path / "nodes/n1" / journal.FILE).write_bytes(journal.encode(change, 20, 7, 0, "./ids", b""))
+    copy.write_text("synced")
+    recording = build_recording(tmp_path, "n1")
+    recording.first_files = {"n1": [(PurePosixPath("ids"), 7, compute_digest(copy))]}
+    verify_image(recording, Point("n1", 19), tmp_path / "image")
+    copy.unlink()
+    verify_image(recording, Point("n1", 20), tmp_path / "image")
+    with pytest.raises(WrongImage, match="data/ids of n1"):
+        verify_image(recording, Point("n1", 19), tmp_path / "image")
+
+
 def test_each_image_of_real_nodes_has_the_untouched_files_even_before_a_node_starts(tmp_path):
     require_fuse()
     world, nodes = Netns(), ("early", "late")
@@ -140,8 +155,8 @@ def run_mail(tmp_path, monkeypatch):
 def test_a_service_that_has_not_run_since_the_first_crash_keeps_its_files(run_mail):
     results = run_mail(40)
     assert results.outcome == "valid", results.summary
+    assert "bug in splitbrain" not in " ".join(results.untested), results.untested
     assert "a recovery had been crashed again" in " ".join(results.tested)
-    assert "bug in splitbrain" not in " ".join(results.untested)
 
 
 @pytest.mark.nightly
