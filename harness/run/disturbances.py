@@ -144,6 +144,9 @@ class DependencyTimeline:
     def count_writes(self, begin: float, end: float) -> int:
         return bisect_right(self._writes, end) - bisect_right(self._writes, begin)
 
+    def has_served_before(self, at: float) -> bool:
+        return any(times[0] < at for times in self._successes.values())
+
     def get_last_write_time(self) -> float:
         return self._writes[-1] if self._writes else 0.0
 

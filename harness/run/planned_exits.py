@@ -39,7 +39,8 @@ def add_periods(exits: Sequence[ExitRecord], fault: float, timeline: DependencyT
     if not after:
         return found
     if count < 2:  # the first process is older than the history, so its exit shows no period
-        usual = measure(0.0, fault, count + 1, is_minimum=True)
+        was_seen = timeline.has_served_before(fault)  # unlike the time before a crash image
+        usual = measure(0.0, fault if was_seen else 0.0, count + 1, is_minimum=True)
     period = measure(last, max(after[-1].at, timeline.get_last_write_time()), len(after))
     return found + [replace(one, period=period, usual_period=usual) for one in after]
 

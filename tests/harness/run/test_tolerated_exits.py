@@ -136,6 +136,12 @@ def test_an_orderly_exit_with_status_0_needs_no_fault(judge, more, outcome):
     assert judge(None, [6, 12, 18], code=0, **more).outcome == outcome
 
 
+@pytest.mark.parametrize(("written", "outcome"), [(range(10), "crashed"), ((), "unknown")])
+def test_only_an_observed_time_without_faults_shows_that_exits_are_more_frequent(judge, written, outcome):
+    fault = ("kill", 10, 10.5, {"nodes": ["mail"]})
+    assert judge(fault, [*range(11, 21)], code=0, written=written).outcome == outcome
+
+
 def test_a_later_exit_does_not_make_a_covered_one_a_crash(judge):
     results = judge(KILL_DB, [11, 13], policy="on-failure", last_code=0, is_up=False)
     assert [(one.at, one.status) for one in results.problems] == [(13, "exit status 0")]
