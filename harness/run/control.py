@@ -36,7 +36,7 @@ def find_control_seconds(results: Results) -> int:
     if any(problem.kind in _DECISIVE for problem in results.problems):
         return 0
     open_verdicts = (one for one in results.verdicts if one.valid != "allowed")
-    asked = (one.details.get(CONTROL_SECONDS, 0) for one in open_verdicts)
+    asked = (int(one.details.get(CONTROL_SECONDS, 0)) for one in open_verdicts)
     return max([find_comparison_seconds(results), *asked])
 
 
