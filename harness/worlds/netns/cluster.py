@@ -421,6 +421,7 @@ class NetnsCluster(GoroutineHolds, CallWatching):
                 "name": node,
                 "directory": str(self._get_home_path(node)),
                 "home": self.get_short_home_directory(node),
+                "cwd": self.get_home_directory(node),
                 "address": self.address(node),
                 "fd": fd,
                 "disk": self._supports_disk_faults,
@@ -542,7 +543,7 @@ class NetnsCluster(GoroutineHolds, CallWatching):
         assert self._helper is not None
         (hub,) = _list_children(self._helper.pid)
         # Each node's init has the node's home as its working directory.
-        home = self.get_short_home_directory(node)
+        home = self.get_home_directory(node)
         init = next(pid for pid in _list_children(hub) if os.readlink(f"/proc/{pid}/cwd") == home)
         return f"nsenter --target {init} --user --preserve-credentials --net --mount --pid --uts --ipc sh"
 

@@ -83,8 +83,10 @@ class NodeSpec(TypedDict):
     """The temporary directories, and their entries, that the node shares with the machine."""
     common: NotRequired[Mapping[str, str | None]]
     """Those that it shares with the hub and the other nodes. All nodes have the same, and `shared` too."""
+    cwd: NotRequired[str]
+    """It stays below the project if it can, because tools such as npx search the parent directories."""
     home: NotRequired[str]
-    """Another path of `directory`, in which the node works. Its parent is created in a private directory."""
+    """Another path of `directory`. Its parent is created in a private directory."""
 
 
 class UnsupportedError(Exception):
@@ -305,7 +307,7 @@ def _fork_node(node: NodeSpec, temporary: TemporaryDirectories) -> tuple[int, in
             init.enter_node_namespaces(node["name"], "/")
             temporary.mount_remaining()
             _mount_homes(_find_homes(node))
-            os.chdir(node.get("home", node["directory"]))  # only now: it may be in a temporary directory
+            os.chdir(node.get("cwd", node["directory"]))  # only now: it may be in a temporary directory
         except OSError as error:
             os.write(ready_write, json.dumps([error.errno, str(error)]).encode())
             os._exit(1)

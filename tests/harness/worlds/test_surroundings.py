@@ -79,7 +79,7 @@ def test_a_socket_in_data_works_in_a_deep_checkout_and_the_load_reaches_it(tmp_p
     stored = get_only_run(done)
     assert stored["outcome"] == "valid", done["text"]
     home = project / stored["path"] / "nodes/n1"
-    assert f"{DATA} {DATA} {os.path.dirname(DATA)}" in (home / "log").read_text()
+    assert f"{DATA} {DATA} {home}" in (home / "log").read_text()  # npx and uv search the parents of the last
     assert outside.exists()  # a load script keeps the machine's /tmp
 
 
