@@ -26,21 +26,23 @@ VERDICTS = 6
 In format 2, an error has no `former_name`. Format 3 has no excuses, and names failures in English.
 Format 4 has no `doubts` or findings in verdicts, and no `mismatch` in standings. Format 5 has no periods in
 exits, and no `start_line_name` in errors."""
-HISTORY = 5
+HISTORY = 6
 """history.jsonl. Each of its lines is an event, so test.json holds its version. Format 1 has no codes,
 and format 2 no responses, and no `fault_id`, which tells overlapping faults apart. Format 3 has no
 `ended_nodes`, `acts_like` or `failed` in faults, no `phase` or `overdue` in checks, and no `trickle`.
-Format 4 has `exits` only in the fault `terminate`."""
+Format 4 has `exits` only in the fault `terminate`. Format 5 has no function `control` of the nemesis, and no
+`is_deciding` in checks."""
 TRACE = 1
 """protocol.jsonl. test.json holds its version too."""
 DIGEST = 4
 """A line of runs.jsonl. Each line has a version, because the files of several stores can be concatenated.
 Format 1 has no `causes` or `former_names`, format 2 names crashes as release 0.3.0 did, and format 3 has no
 `fallback` or `symptom_names`, and English names in place of keys."""
-NIGHT = 6
+NIGHT = 7
 """night.json. Format 1 has no hunts, format 2 no codes, format 3 no `--egress` or `role`, and format 4 no
 `fallback` or `symptom_names`, and English names in place of keys. Format 5 has no `mismatch` in standings,
-no `consequences`, `bounds`, `stale` or `applies` in kept failures, and no checklist."""
+no `consequences`, `bounds`, `stale` or `applies` in kept failures, and no checklist. Format 6 has no code
+for a system that cannot start, and does not record which promises of availability a trial has tested."""
 VARIANTS = 1
 """The version of variants.json."""
 CALLS = 3
@@ -54,9 +56,9 @@ SECRET_INDEX = 1
 """A line of redactions.jsonl."""
 PRIVATE_OPTIONS = 1
 """nodes/options.json."""
-CRASH_IMAGE = 3
-"""crash.image. Its first line holds the version. Format 1 has an English name in place of a key, and
-format 2 always has the nodes' files."""
+CRASH_IMAGE = 4
+"""crash.image. Its first line holds the version. Format 1 has an English name in place of a key,
+format 2 always has the nodes' files, and format 3 has no `start_lines`."""
 PLACES = 2
 """A table in places/. Format 1 has no services and no `recorded`, and masks only the numbers in a call."""
 EMBEDDED_RUN = 2

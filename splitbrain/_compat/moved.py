@@ -522,7 +522,6 @@ MOVED_NAMES = {
     "harness.run.checking.unanswered": "harness.run.checking.is_unknown_due_to_unresponsive_nodes",
     "harness.run.checking.weightiest": "harness.run.checking.pick_most_severe_outcome",
     "harness.run.checking.write_results_and_report": "harness.results.write_results_and_report",
-    "harness.run.disturbances.STABLE_SECONDS": "harness.judge.restarts.STABLE_SECONDS",
     "harness.run.interpreter.NEMESIS_TIMEOUT": "harness.run.phases.NEMESIS_TIMEOUT",
     "harness.run.lateness.PRECAUTIONS": "harness.judge.doubts.PRECAUTIONS",
     "harness.run.lateness.TimingSensitiveChecker": "harness.judge.doubts.TimingSensitiveChecker",

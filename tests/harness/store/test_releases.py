@@ -9,6 +9,7 @@ import pytest
 
 from splitbrain.checkers.invariant import FinalChecks
 from splitbrain.harness.cli import main
+from splitbrain.harness.crash_images import image
 from splitbrain.harness.faults import places as place_notes
 from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import History
@@ -173,6 +174,7 @@ def assert_contains(found, stored):
         ("format-5/runs.jsonl", lambda path: next(iter(digests.read(path.parent).values()))),
         ("format-7/lease/test.json", lambda path: run_directory.read_test_record(path.parent)),
         ("format-7/planned-exits/verdicts.json", lambda path: run_directory.read_results(path.parent)),
+        ("format-7/hunt/night.json", lambda path: night.read(path.parent)),
         ("format-7/samples.json", lambda path: samples.read(path.parent)),
         ("format-6/night.json", lambda path: night.read(path.parent)),
         ("format-6/runs/wan-gossip/test.json", lambda path: run_directory.read_test_record(path.parent)),
@@ -195,6 +197,11 @@ def test_a_run_with_a_clean_stop_keeps_its_finding(capsys):
     assert_contains(msgspec.to_builtins(results), json.loads((run / "verdicts.json").read_text()))
     assert main(["check", str(run)]) == 0
     assert "finding: A graceful stop lost acknowledged writes" in capsys.readouterr().out
+
+
+def test_a_crash_image_of_format_4_has_the_lines_of_a_healthy_start():
+    header = image.unpack(RELEASES / "format-7/crash.image", Path("image"))
+    assert [*header.start_lines] == ["n1"]
 
 
 def test_a_history_of_format_4_keeps_the_meaning_of_its_fields():
