@@ -28,7 +28,7 @@ _ORDINARY_WORDS = frozenset(
     queue list lock register counter stream final setup time timeout count name type status result message
     fast slow high size mode from with that this have were been more after before first last with without
     expect operations within within_origin checks grouped examples nothing growth declined elements
-    phase early overtime overdue trickle deleting gone is_at_limit skew
+    phase early overtime overdue trickle deleting gone is_at_limit is_deciding skew
     faults missing linearizable serializable sequential causal consistent eventual snapshot availability
     """.split()  # noqa: SIM905
 )

@@ -19,7 +19,7 @@ from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.faults.plan_text import format_plan, parse_plan, read_faults
 from splitbrain.harness.faults.timeline import list_cluster_fault_states, list_injected_faults
 from splitbrain.harness.history import NEMESIS, History, Op
-from splitbrain.harness.store import StoreError
+from splitbrain.harness.store import StoreError, formats
 from splitbrain.harness.worlds.disk import journal
 from splitbrain.harness.worlds.disk.journal import Kind, Record
 from splitbrain.harness.worlds.disk.rebuild import RebuiltDisk
@@ -167,7 +167,7 @@ def test_an_image_of_each_format_opens(tmp_path, sample):
 @pytest.mark.parametrize(
     ("version", "path", "length", "message"),
     [
-        (4, "./file", math.inf, "newer"),
+        (formats.CRASH_IMAGE + 1, "./file", math.inf, "newer"),
         (1, "./file", 5, "cut short"),
         (1, "./../escaped", math.inf, "never created"),
         (1, "./link/escaped", math.inf, "no path in the directory"),
