@@ -87,13 +87,15 @@ class CrashTracker:
         self._offsets: dict[str, int] = {}
         """Where the output of each node's current process begins in its log."""
 
+    def record_healthy_start(self, cluster: Cluster) -> None:
+        """Note where each node's log ends once the set-up has succeeded."""
+        for node in cluster.nodes:
+            with open_log(cluster, node) as log:
+                self._starts[node] = self._offsets.get(node, 0), log.seek(0, 2)
+
     def record_event(self, event: Op, cluster: Cluster | None = None) -> None:
         """Record an event of the history. The `cluster` is needed to tell what a node logs during a stop."""
         self.timeline.record_event(event)
-        if cluster is not None and not self._starts:
-            for node in cluster.nodes:
-                with open_log(cluster, node) as log:
-                    self._starts[node] = self._offsets.get(node, 0), log.seek(0, 2)
         if event.process == NEMESIS and cluster is not None and is_fault_start(event.f):
             self._scanner.mark_fault(cluster, event.time / 1e9)
             kind = get_fault_kind(parse_fault_name(event.f))

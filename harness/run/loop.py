@@ -499,6 +499,7 @@ class _TestRunner:
         self._record_cluster_start_time(speed, recorder)
         self._measured_writes.record_submissions(self.test, recorder)
         if self.test.resumption is None:  # a crash image has no time before the faults to compare with
+            self.exits.record_healthy_start(cluster)
             self._begin_sampling(cluster, recorder)
 
     def _begin_sampling(self, cluster: Cluster, recorder: Recorder) -> None:

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from splitbrain.harness.history import History, Op
+from splitbrain.harness.history import History
 from splitbrain.harness.judge.restarts import excuse_problem
 from splitbrain.harness.night.gate import Gate
 from splitbrain.harness.run.checking import check_history_and_decide_outcome
@@ -163,7 +163,7 @@ def crash_after_start(tmp_path, healthy, failed):
     cluster = SimpleNamespace(nodes=["n1"], exits=[], get_log_path=tmp_path.joinpath)
     tracker, problems = CrashTracker(), Problems()
     (tmp_path / "n1").write_text(healthy)
-    tracker.record_event(Op(0, 0, "invoke", 0, "read"), cluster)
+    tracker.record_healthy_start(cluster)
     tracker.record_exit(cluster, Exit("n1", "killed by SIGKILL", expected=True), 1.0)
     (tmp_path / "n1").write_text(healthy + failed)
     tracker.record_exit(cluster, Exit("n1", "exit status 1", expected=False), 2.0)
