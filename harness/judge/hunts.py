@@ -32,7 +32,6 @@ from splitbrain.harness.store.night import (
     AVAILABLE,
     OUT_OF_TIME,
     STOPPED,
-    UNTESTED,
     EntryRecord,
     NightRecord,
     RunRecord,
@@ -136,8 +135,8 @@ def map_promises(record: NightRecord) -> dict[str, bool]:
         for trial in filter(None, (run.trial for run in entry.trial_runs[:1])):
             if is_system_file(entry.system) and (has_verdict or judge_cell(entry) != "missed"):
                 promises[entry.workload] |= has_verdict
-            for code in (code for code in trial.problems if code.startswith((AVAILABLE, UNTESTED))):
-                promises[code.removeprefix(UNTESTED)] |= has_verdict and code.startswith(AVAILABLE)
+            for name, is_tested in trial.promised_entries.items():
+                promises[AVAILABLE + name] |= has_verdict and is_tested
     return promises
 
 

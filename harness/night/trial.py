@@ -24,7 +24,7 @@ from splitbrain.harness.store import Results, StoreError, read, read_test_record
 from splitbrain.harness.store.coverage import collect_passing_findings
 from splitbrain.harness.store.former_names import map_symptom_names
 from splitbrain.harness.store.impact import Impact
-from splitbrain.harness.store.night import AVAILABLE, UNTESTED, ImageStatistics, MeasuredLoad, TrialRecord
+from splitbrain.harness.store.night import ImageStatistics, MeasuredLoad, TrialRecord
 from splitbrain.harness.store.run_directory import UNCONFIRMED_IMAGE
 from splitbrain.harness.store.signatures import list_keys, list_red_failures, map_former_names
 from splitbrain.harness.systems.availability import TESTED_ENTRIES, AvailabilityPromise
@@ -96,12 +96,12 @@ def collect_statistics(directory: Path, results: Results, events: Mapping[str, s
     )
 
 
-def list_promised_entries(promise: AvailabilityPromise | None, results: Results) -> list[str]:
-    """Return a code for each entry of a user's promise of availability, for `TrialRecord.problems`."""
+def map_promised_entries(promise: AvailabilityPromise | None, results: Results) -> dict[str, bool]:
+    """Return the value of `TrialRecord.promised_entries`."""
     verdicts = (one for one in results.verdicts if one.checker == "available")
     tested = {name for verdict in verdicts for name in verdict.details.get(TESTED_ENTRIES, ())}
     entries = promise.without if promise and promise.adds_faults else ()
-    return [f"{'' if name in tested else UNTESTED}{AVAILABLE}{name}" for name in entries]
+    return {name: name in tested for name in entries}
 
 
 def read_impact(directory: Path, results: Results) -> Impact:

@@ -254,7 +254,7 @@ class TrialRuns(EntryRuns):
     def _record_outcome(self, done: RunRecord, directory: Path, results: Results) -> None:
         done.trial = trial.collect_statistics(directory, results, self.context.events)
         done.trial.failures = results.failures
-        done.trial.problems += trial.list_promised_entries(self._roles.available, results)
+        done.trial.promised_entries = trial.map_promised_entries(self._roles.available, results)
         if self.entry.cell is not None:
             done.trial.impact = trial.read_impact(directory, results)
         # A file describes each workload on its own, so a mistake in one must not hide a bug in another.

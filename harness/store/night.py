@@ -69,9 +69,8 @@ NO_WORLD = "no-world"
 """The value of `EntryRecord.reason_code` if the machine cannot run the world that the entry names."""
 NOT_INSTALLED, CANNOT_START = "not-installed", "cannot-start"
 """The values of `EntryRecord.reason_code` if a built-in system is absent, and if the user's cannot start."""
-AVAILABLE, UNTESTED = "[available] without ", "untested: "
-"""The prefixes of the codes in `TrialRecord.problems` that name an entry of the user's promise of
-availability. One that the run did not test has `UNTESTED` before it."""
+AVAILABLE = "[available] without "
+"""What makes a key of `TrialRecord.promised_entries` the name of a promise."""
 FAILED_BEFORE, FAILED_FOR_REAL = "failed-before", "failed-for-real"
 """The values of `EntryRecord.priority` after a failure in the last night, and on real processes."""
 
@@ -184,6 +183,8 @@ class TrialRecord(msgspec.Struct, kw_only=True):
     """None if release 0.5.0 or an earlier one recorded the run."""
     impact: Impact | None = None
     """What the clients saw, if the run belongs to a cell of the checklist."""
+    promised_entries: dict[str, bool] = {}
+    """For each entry of the user's promise of availability, whether the run has tested it."""
 
     def rename(self, find_keys: Callable[[str], Sequence[str]]) -> None:
         """Replace each symptom by the keys that it may mean, or by the first where only one fits."""

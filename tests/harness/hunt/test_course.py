@@ -440,7 +440,7 @@ def test_the_stored_sample_opens_whole_and_is_extended(sample, tmp_path):
             "findings": [],
         }
         added["former_names"] = None
-        added |= {"images": None, "losses": {}, "exercise": None, "impact": None}
+        added |= {"images": None, "losses": {}, "exercise": None, "impact": None, "promised_entries": {}}
         run |= {"standings": [], "withstood": [], "waited_seconds": 0.0, "missing": ""}
         run |= {"role": "trial", "faults": None, "trial": run["trial"] and run["trial"] | added}
     for entry in expected["entries"]:

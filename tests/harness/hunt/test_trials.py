@@ -445,11 +445,12 @@ def test_trials_seek_a_declared_event_with_all_settings_until_it_has_happened(de
     assert not seek(["sync"])
 
 
-def test_a_kind_without_effect_becomes_optional_and_then_is_not_drawn(declare):
+@pytest.mark.parametrize("promised", [{}, {"one": True, "n2": False}])
+def test_a_kind_without_effect_becomes_optional_and_then_is_not_drawn(declare, promised):
     declare()
     space = build_trial_space([*OWN, "--workload=set"])
     idle = judged(replace(draw_trial(space, 0), nemesis="kill[]"))
-    idle.runs[0].outcome = "unknown"
+    idle.runs[0].outcome, idle.runs[0].trial.promised_entries = "unknown", promised
 
     def list_kills(entries):
         plans = (read_plan(draw_trial(space, n, "some", TrialStatistics(entries))) for n in range(20))
@@ -457,6 +458,8 @@ def test_a_kind_without_effect_becomes_optional_and_then_is_not_drawn(declare):
 
     assert {fault.is_optional for fault in list_kills([idle])} == {True}
     assert not list_kills([idle] * 3)
+    idle.runs[0].trial.problems.append("stopped")
+    assert list_kills([idle] * 3)
 
 
 def test_a_setting_that_only_repeats_a_known_failure_is_drawn_less(declare):

@@ -20,10 +20,10 @@ from splitbrain.harness.index import digests
 from splitbrain.harness.index.hunt import summarize
 from splitbrain.harness.judge.judgement import judge_run
 from splitbrain.harness.judge.nights import judge_night
-from splitbrain.harness.night.trial import list_promised_entries
+from splitbrain.harness.night.trial import map_promised_entries
 from splitbrain.harness.store import night
 from splitbrain.harness.store.checklist import PlannedCell
-from splitbrain.harness.store.night import AVAILABLE, UNTESTED, RunRecord
+from splitbrain.harness.store.night import AVAILABLE, RunRecord
 from splitbrain.harness.suite.night import PytestNightRunner
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.availability import AvailabilityPromise
@@ -31,6 +31,7 @@ from tests.support.absences import NODES, build_history, down, lose
 from tests.support.hunt_records import build_hunt, build_trial
 
 ONE = f"{AVAILABLE}one"
+TESTED, UNTESTED = {"one": True}, {"one": False}
 
 
 def build_run(outcome, **fields):
@@ -94,7 +95,7 @@ def test_only_a_night_that_reached_its_end_passes(record):
     ("change", "outcome"),
     [
         (lambda record: None, "unknown"),
-        (lambda record: record.entries.append(build_trial("unknown", problems=[ONE])), "unknown"),
+        (lambda record: record.entries.append(build_trial("unknown", promised_entries=TESTED)), "unknown"),
         (lambda record: record.hunt.checklist.cells.append(PlannedCell(row="db", column="crash")), "valid"),
         (lambda record: record.hunt.options.append("--fault-duration=1"), "valid"),
         (lambda record: setattr(record.hunt, "trials_max", 3), "valid"),
@@ -103,13 +104,14 @@ def test_only_a_night_that_reached_its_end_passes(record):
 )
 def test_an_untested_promise_is_named_and_rules_out_the_pass_of_a_complete_hunt(change, outcome):
     cells = [(row, "crash") for row in ("api", "cache", "queue")]
-    record = build_hunt(*(build_trial("valid", "kill", cell=one, problems=[UNTESTED + ONE]) for one in cells))
+    trials = (build_trial("valid", "kill", cell=one, promised_entries=UNTESTED) for one in cells)
+    record = build_hunt(*trials)
     change(record)
     judgement = judge_night([record])
     assert (judgement.outcome, judgement.reasons[0].names) == (outcome, (ONE,))
     record.hunt.checklist.rows["db"] = []
     assert f"promises ({ONE})" in summarize(record).headline
-    record.entries.append(build_trial("valid", "kill", problems=[ONE]))
+    record.entries.append(build_trial("valid", "kill", promised_entries=TESTED))
     assert not judge_night([record]).reasons
 
 
@@ -124,8 +126,8 @@ def test_a_trial_records_which_entries_of_the_promise_it_tested():
     history = build_history(lose("kill", "n1", 3, 13), down(3, 4))
     promise = AvailabilityPromise(without=("one", "n2"), within_seconds=2)
     verdict = PromisedService(promise, Options(nodes=NODES, servers=3), 10).check(history)
-    codes = list_promised_entries(promise, judge_run(history, [verdict], []))
-    assert codes == [ONE, f"{UNTESTED}{AVAILABLE}n2"]
+    entries = map_promised_entries(promise, judge_run(history, [verdict], []))
+    assert entries == {"one": True, "n2": False}
 
 
 OUTCOMES = st.sampled_from(["valid"] * 12 + [*store.EXIT_CODES])
@@ -139,7 +141,7 @@ TRIALS = st.builds(
     OUTCOMES,
     st.sampled_from(["kill db", "pause api"]),
     cell=st.sampled_from([None, ("db", "crash")]),
-    problems=st.sampled_from([[], [ONE], [UNTESTED + ONE]]),
+    promised_entries=st.sampled_from([{}, TESTED, UNTESTED]),
 )
 
 
