@@ -190,7 +190,8 @@ def remove_file(path: Path) -> None:
 def find_run_summaries(root: Path) -> Path:
     """Return the path of the index's data, which need not exist. Opening it fails if it is a directory."""
     usual, other = (root / name for name in RUN_SUMMARIES)
-    is_usable = may_write(usual) or _is_directory(usual) or is_own_file(Path(os.path.realpath(usual)))
+    is_free = not os.path.lexists(usual) or _is_empty(usual)  # it is empty until the first run has ended
+    is_usable = is_free or _is_directory(usual) or is_own_file(Path(os.path.realpath(usual)))
     return usual if is_usable and not is_own_file(other) else other
 
 

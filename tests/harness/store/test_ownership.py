@@ -195,6 +195,16 @@ def test_logs_results_and_a_readme_leave_the_store_where_it_is(name, text):
     assert identify(before) == before
 
 
+def test_an_index_before_the_first_run_does_not_displace_the_summaries_beside_a_log():
+    plant(STORE, "job.log")
+    with digests.open_locked_summary_file(STORE):
+        pass
+    add_run(STORE)
+    assert main(["index"]) == 0
+    assert [file.name for file in STORE.glob("*.jsonl")] == ["runs.jsonl"]
+    assert digests.read(STORE)
+
+
 @pytest.mark.parametrize(
     "name", ["store/a.go", "store/logs/log.py", "store/Makefile", "splitbrain-store/.keep"]
 )
