@@ -87,10 +87,6 @@ class HuntJudgement:
     is_complete: bool = False
 
     @property
-    def red_outcomes(self) -> frozenset[Outcome]:
-        return frozenset(failure.outcome for failure in self.failures)
-
-    @property
     def reasons(self) -> list[Reason]:
         subjects = tuple(str(subject) for subject, _ in self.never_passed)
         untested = Reason("untested-promise", names=self.untested_promises)

@@ -73,13 +73,12 @@ def judge_night(
     """
     entries = [entry for record in records for entry in record.entries]
     reasons = [reason for run in other_runs for reason in _judge_run(run)]
-    hunts = (record for record in records if record.hunt)
-    numbers = {id(record): number for number, record in enumerate(hunts, 1)}
-    for record in records:
+    is_lone_hunt = any(record.hunt for record in records[:1])
+    for number, record in enumerate(records, int(is_lone_hunt)):
         found = _judge_hunt(record) if record.hunt else [*chain(*map(_judge_entry, record.entries))]
         if not (record.finished or is_running) or (has_error and record is records[0]):
             found.append(_judge_stop(record, found, has_given_up=has_error or bool(records[0].finished)))
-        reasons += (reason._replace(hunt=numbers.get(id(record), 0)) for reason in found)
+        reasons += (reason._replace(hunt=number) for reason in found)
     if is_running:
         reasons.append(Reason("running"))
     if missing := find_missing_world(records):
@@ -110,11 +109,11 @@ def _judge_run(run: RunRecord) -> Iterator[Reason]:
 
 
 def _judge_hunt(record: NightRecord) -> list[Reason]:
-    skips = [_judge_skip(entry) for entry in record.entries if entry.state == "skipped"]
-    if skips and len(skips) == len(record.entries) and skips[0].code != "out-of-time":
-        is_own = is_system_file(record.entries[0].system)  # release 0.6.0 recorded no code
-        return [skips[0]._replace(code="cannot-start", outcome="unknown") if is_own else skips[0]]
-    return [*judge_hunt(record).reasons]
+    entries = record.entries
+    if {entry.state for entry in entries} != {"skipped"} or entries[0].reason_code == OUT_OF_TIME:
+        return judge_hunt(record).reasons
+    is_own = is_system_file(entries[0].system)  # release 0.6.0 recorded no code
+    return [Reason("cannot-start", entry=entries[0]) if is_own else _judge_skip(entries[0])]
 
 
 def _judge_stop(record: NightRecord, reasons: Sequence[Reason], *, has_given_up: bool) -> Reason:
