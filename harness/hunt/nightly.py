@@ -117,7 +117,8 @@ def _run_hunt(
                 "nemesis": given.nemesis if "nemesis" in given.given else "all",
             }
             entry = EntryRecord(**names, seed=hunt.seed, state="skipped", reason=str(error))
-            entry.reason_code = night.CANNOT_START if space else classify_missing_dependency(given)
+            absence = "" if space else classify_missing_dependency(given)
+            entry.reason_code = absence or night.CANNOT_START
             record.entries.append(entry)
         if all(entry.state == "skipped" for entry in record.entries):
             record.finished = store.format_current_time()

@@ -236,10 +236,13 @@ def _drop_impossible_entries(entries: list[EntryRecord], overrides: Sequence[str
 
 
 def _is_system_installed(entry: EntryRecord) -> bool:
-    spec = resolve.build_spec(parse_entry_options(entry, Path()), entry.workload, entry.nemesis)
-    return (
-        registry.create_system(entry.system).find_setup_problem(spec.build_system_options(spec.nodes)) is None
-    )
+    return find_system_problem(parse_entry_options(entry, Path()), entry.workload, entry.nemesis) is None
+
+
+def find_system_problem(options: RunOptions, workload: str = "register", nemesis: str = "none") -> str | None:
+    """Return why the system cannot start on this machine with these options, or None."""
+    spec = resolve.build_spec(options, workload, nemesis)
+    return registry.create_system(options.system).find_setup_problem(spec.build_system_options(spec.nodes))
 
 
 def _check_combination_limit(tables: list[dict[str, Any]], kind: str = "runs") -> None:

@@ -34,7 +34,7 @@ from splitbrain.harness.night.sweeps import SHRINK_SECONDS as SHRINK_SECONDS
 from splitbrain.harness.night.sweeps import run_simulated_entry
 from splitbrain.harness.night.trial_runs import STARTS_MAX as STARTS_MAX
 from splitbrain.harness.night.trial_runs import TrialRuns
-from splitbrain.harness.options import RunOptions, resolve
+from splitbrain.harness.options import REAL_WORLD, RunOptions, parse_run_options, resolve
 from splitbrain.harness.run.recorder import UnwritableHistory
 from splitbrain.harness.secrecy import hide_recent_secrets
 from splitbrain.harness.store import night
@@ -212,10 +212,17 @@ class EntryRunner:
 
 
 def classify_missing_dependency(options: RunOptions) -> str:
-    """Return the `EntryRecord.reason_code` of a run that lacks a program or its world."""
+    """Return the `EntryRecord.reason_code` of a run that lacks a program or its world.
+
+    It is "" if a built-in system is installed, and only refuses the run's options.
+    """
     if options.system not in registry.SYSTEMS or options.agent or options.client:
         return night.CANNOT_START
-    return night.NO_WORLD if resolve.build_world(options).find_setup_problem() else night.NOT_INSTALLED
+    if resolve.build_world(options).find_setup_problem():
+        return night.NO_WORLD
+    defaults = parse_run_options([f"--system={options.system}", f"--world={REAL_WORLD}"])
+    is_refused = plan.find_system_problem(options) and not plan.find_system_problem(defaults)
+    return "" if is_refused else night.NOT_INSTALLED
 
 
 def create_trial_pool(

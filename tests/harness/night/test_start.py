@@ -20,6 +20,7 @@ from splitbrain.harness.store import paths
 from splitbrain.harness.store.night import EntryRecord, RunRecord
 from splitbrain.harness.store.ownership import PAGES
 from splitbrain.harness.store.standings import Standing
+from splitbrain.harness.systems.proconsul.adapter import Proconsul
 from tests.support import tally
 from tests.support.commands import PYTEST, SPLITBRAIN, build_environment, run
 
@@ -174,6 +175,16 @@ def test_a_passing_run_does_not_make_up_for_what_tested_nothing(yesterday, table
     assert (done.returncode, document["outcome"], document["reasons"][0]["code"]) == (2, "unknown", code)
     assert done.stderr.splitlines()[-1].startswith("Outcome: unknown (exit code 2). ")
     assert not is_green()
+
+
+@pytest.mark.usefixtures("real_processes")
+@pytest.mark.parametrize(("is_installed", "exit_code"), [(True, 2), (False, 0)])
+def test_only_an_absent_system_excuses_a_hunt_without_trials(yesterday, monkeypatch, is_installed, exit_code):
+    if not is_installed:
+        monkeypatch.setattr(Proconsul, "find_setup_problem", lambda *_: "it is not installed")
+    Path("night.toml").write_text(f'{NIGHT}[[hunts]]\nworld = "netns"\nsetting = "config_style=typo"')
+    assert call("night night.toml") == exit_code
+    assert is_green() != is_installed
 
 
 @pytest.mark.nightly
