@@ -136,10 +136,15 @@ def find_cause(
     )
 
 
-def hash_start_lines(file: BinaryIO, begin: int, end: int) -> list[int]:
-    """Return a hash of each entry that a healthy start has logged between these offsets."""
+def read_start(file: BinaryIO, begin: int) -> bytes:
+    """Return the first output of the process that began to log at this offset."""
     file.seek(begin)
-    start = io.BytesIO(file.read(max(0, min(end - begin, _START_BYTES))))
+    return file.read(_START_BYTES)
+
+
+def hash_start_lines(output: bytes) -> list[int]:
+    """Return a hash of each entry in the output of a healthy start."""
+    start = io.BytesIO(output)
     entries = join_supplements(read_last_entries(start, 0, [*find_traces(start, 0)])[0])
     return sorted({_hash_entry(entry) for entry in entries if entry.level not in ROUTINE})
 

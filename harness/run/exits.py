@@ -22,7 +22,7 @@ from splitbrain.harness.judge.restarts import (
     is_routine,
     judge_exit,
 )
-from splitbrain.harness.log_errors.causes import Cause, find_bugs, find_cause, hash_start_lines
+from splitbrain.harness.log_errors.causes import Cause, find_bugs, find_cause, hash_start_lines, read_start
 from splitbrain.harness.run.disturbances import (
     DependencyTimeline,
     Disturbance,
@@ -76,8 +76,8 @@ class CrashTracker:
         """The `map_services` of the run."""
         self.start_lines: Mapping[str, Sequence[int]] = {}
         """For a crash image, the `hash_start_lines` of each node in the recorded run."""
-        self._starts: dict[str, tuple[int, int]] = {}
-        """Where the output of each node's start lies in its log, once the set-up has succeeded."""
+        self._starts: dict[str, bytes] = {}
+        """The output of each node's start, once the set-up has succeeded. Only a crash has it parsed."""
         self._secrets = secrets
         self._patterns = patterns or LogPatterns()
         self._scanner = LogScanner(self._patterns, secrets)
@@ -88,10 +88,10 @@ class CrashTracker:
         """Where the output of each node's current process begins in its log."""
 
     def record_healthy_start(self, cluster: Cluster) -> None:
-        """Note where each node's log ends once the set-up has succeeded."""
+        """Copy each node's output when the set-up has succeeded, because a node may truncate its log."""
         for node in cluster.nodes:
             with open_log(cluster, node) as log:
-                self._starts[node] = self._offsets.get(node, 0), log.seek(0, 2)
+                self._starts[node] = read_start(log, self._offsets.get(node, 0))
 
     def record_event(self, event: Op, cluster: Cluster | None = None) -> None:
         """Record an event of the history. The `cluster` is needed to tell what a node logs during a stop."""
@@ -108,7 +108,7 @@ class CrashTracker:
         with open_log(cluster, node) as log, keep_out_of_names(self._secrets):
             begin = self._offsets.get(node, 0)
             if not (exit_.expected or exit_.lost):
-                usual = self.start_lines.get(node) or hash_start_lines(log, *self._starts.get(node, (0, 0)))
+                usual = self.start_lines.get(node) or hash_start_lines(self._starts.get(node, b""))
                 is_sidecar = self._patterns.is_sidecar
                 cause = find_cause(log, begin, exit_.status, node, cluster.nodes, is_sidecar, {*usual})
                 facts = ExitRecord(at=seconds or 0.0)
@@ -301,7 +301,7 @@ def read_start_lines(cluster: Cluster) -> dict[str, list[int]]:
     found = {}
     for node in sorted({*cluster.nodes} - {one.node for one in cluster.exits}):
         with open_log(cluster, node) as log:
-            found[node] = hash_start_lines(log, 0, log.seek(0, 2))
+            found[node] = hash_start_lines(read_start(log, 0))
     return found
 
 
