@@ -421,7 +421,7 @@ class NetnsCluster(GoroutineHolds, CallWatching):
                 "name": node,
                 "directory": str(self._get_home_path(node)),
                 "home": self.get_short_home_directory(node),
-                "cwd": self.get_home_directory(node),
+                "is_fixed": self._has_fixed_homes,
                 "address": self.address(node),
                 "fd": fd,
                 "disk": self._supports_disk_faults,

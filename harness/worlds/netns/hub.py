@@ -83,10 +83,10 @@ class NodeSpec(TypedDict):
     """The temporary directories, and their entries, that the node shares with the machine."""
     common: NotRequired[Mapping[str, str | None]]
     """Those that it shares with the hub and the other nodes. All nodes have the same, and `shared` too."""
-    cwd: NotRequired[str]
-    """It stays below the project if it can, because tools such as npx search the parent directories."""
     home: NotRequired[str]
     """Another path of `directory`. Its parent is created in a private directory."""
+    is_fixed: NotRequired[bool]
+    """Whether `home` is also the directory's real path for the node."""
 
 
 class UnsupportedError(Exception):
@@ -277,16 +277,20 @@ def _write_id_maps(process: Path, choices: Sequence[IdMaps]) -> None:
                 raise
 
 
-def _find_homes(node: NodeSpec) -> tuple[str, str] | None:
-    """Return the directory that has all nodes' homes, and its other path, if it has one."""
-    real, other = map(os.path.dirname, (node["directory"], node.get("home", node["directory"])))
-    return None if real == other else (real, other)
+def _add_short_path(node: NodeSpec) -> None:
+    """Make all nodes' homes appear by the short path too, in a private directory.
 
-
-def _mount_homes(homes: tuple[str, str] | None) -> None:
-    if homes is not None:
-        os.makedirs(homes[1], exist_ok=True)
-        linux.mount(*homes, None, linux.MS_BIND | linux.MS_REC)
+    A link changes nothing else: tools such as npx find the project above the working directory, and a file
+    can be renamed from there. Only files that move to another run need a mount, which hides the long path.
+    """
+    real, short = map(os.path.dirname, (node["directory"], node.get("home", node["directory"])))
+    with suppress(FileExistsError):  # the nodes may share its directory
+        if node.get("is_fixed"):
+            os.mkdir(short)
+        else:
+            os.symlink(real, short)
+    if not os.path.samefile(real, short):
+        linux.mount(real, short, None, linux.MS_BIND | linux.MS_REC)
 
 
 def _fork_node(node: NodeSpec, temporary: TemporaryDirectories) -> tuple[int, int]:
@@ -306,8 +310,8 @@ def _fork_node(node: NodeSpec, temporary: TemporaryDirectories) -> tuple[int, in
         try:
             init.enter_node_namespaces(node["name"], "/")
             temporary.mount_remaining()
-            _mount_homes(_find_homes(node))
-            os.chdir(node.get("cwd", node["directory"]))  # only now: it may be in a temporary directory
+            _add_short_path(node)
+            os.chdir(node.get("home", node["directory"]))  # only now: it may be in a temporary directory
         except OSError as error:
             os.write(ready_write, json.dumps([error.errno, str(error)]).encode())
             os._exit(1)
@@ -413,10 +417,10 @@ class Hub:
     """
 
     def __init__(self, nodes: Sequence[NodeSpec]) -> None:
-        self._homes = _find_homes(nodes[0])
+        self._first_node = nodes[0]
         with _convert_os_errors("mount a temporary directory for the nodes"):
-            if self._homes is not None:  # a node's faulty disk then appears by both paths, also to clients
-                real, _ = self._homes
+            if nodes[0]["disk"] and nodes[0].get("home") not in (None, nodes[0]["directory"]):
+                real = os.path.dirname(nodes[0]["directory"])  # so that clients see the faulty disks too
                 linux.mount(real, real, None, linux.MS_BIND | linux.MS_REC)
                 linux.mount("none", real, None, linux.MS_SHARED)
             self._temporary = TemporaryDirectories(nodes[0].get("shared", ()), nodes[0].get("common", {}))
@@ -478,7 +482,7 @@ class Hub:
                 try:
                     linux.unshare(linux.CLONE_NEWNS)
                     self._temporary.mount_remaining(shared)
-                    _mount_homes(self._homes)
+                    _add_short_path(self._first_node)
                     defaults = (signal.SIGCHLD, *init.IGNORED_BY_PYTHON)
                     linux.spawn_detached([*argv, "3"], env, file_actions=actions, setsigdef=defaults)
                     _close_fds_except()
