@@ -4,7 +4,7 @@ Rules
 -----
 1. A dependency is *unready* if it was restarted or has exited, and does not pass its own test of readiness.
    One that has run all along may only be unable to answer because of its callers.
-2. A proxy's test may need the user's services behind it, so a proxy only has to run.
+2. A node that gets the requests only has to run: it may be a proxy, whose test needs the services behind it.
 """
 
 from __future__ import annotations
@@ -31,10 +31,7 @@ async def find_unready_dependencies(test: Test, cluster: Cluster, problems: Prob
     seconds = _PROBE_SECONDS if has_outage else system.get_max_recovery_seconds(test.options)
 
     async def is_ready(node: str) -> bool:
-        is_proxy = node in test.options.client_nodes or (
-            node in problems.third_party and not _list_needed(cluster, node) <= problems.third_party
-        )
-        if isinstance(system, DescribedSystem) and not is_proxy:
+        if isinstance(system, DescribedSystem) and node not in test.options.client_nodes:
             return await system.try_await_replica(cluster, test.options, node, seconds)
         return cluster.is_process_running(node)
 

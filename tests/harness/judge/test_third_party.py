@@ -48,6 +48,7 @@ service.proxy.command = "python3 -S {here}/third_party_shop.py proxy correct {da
 service.proxy.third_party = true
 service.api.port = 8080
 """
+MAILER = 'service.mailer.command = "sleep 600"\n'
 KILL = "kill:db[start=1 duration=1 times=1]"
 STAYED_DOWN, CRASHED = (f"The third-party service db {what}" for what in ("stayed down", "crashed"))
 
@@ -173,6 +174,16 @@ def test_a_kill_of_the_database(tmp_path, keys, db, api, outcome):
     if stays_down and not keys:
         assert "service.db.third_party = true" in (tmp_path / "store/latest/issue.md").read_text()
     assert bool(results.log_findings) == (db == "shouts" and bool(keys))
+
+
+@pytest.mark.nightly
+@pytest.mark.usefixtures("real_processes")
+@pytest.mark.parametrize(
+    ("db", "api", "outcome"), [("hangs", "correct", "unknown"), ("correct", "stuck", "no liveness")]
+)
+def test_its_place_below_an_own_service_changes_nothing(tmp_path, db, api, outcome):
+    results = run_shop(tmp_path, MAILER + SHOP + MARKED, db, api, KILL)
+    assert results.outcome == outcome, results.summary
 
 
 @pytest.mark.nightly
