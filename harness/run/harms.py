@@ -5,12 +5,13 @@ Rules
 1. They come from the history and samples.json alone, so `splitbrain check` finds the same.
 2. They are stored in the verdict "harm", which only a run with something to report has.
 3. A finding fails the run only if the system asks for that, and was built for the faults before it.
-4. A third-party service's finding fails no run, nor does any other if such a service has failed. The verdict
-   names those nodes, because `splitbrain check` has no adapter to ask.
+4. A third-party service's finding fails no run. The verdict names those nodes, because `splitbrain check` has
+   no adapter to ask. Any other failing finding is in doubt if it began after such a service had failed.
 """
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
@@ -23,6 +24,7 @@ from msgspec.structs import replace
 from splitbrain.checkers.service_account import get_service_account
 from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import History
+from splitbrain.harness.judge.causes import doubt
 from splitbrain.harness.judge.judgement import amend_results
 from splitbrain.harness.judge.outages import ExemptOutages
 from splitbrain.harness.judge.third_party import list_failures
@@ -33,6 +35,7 @@ from splitbrain.harness.run.rises import Harm
 from splitbrain.harness.run.slowdowns import SlowdownSearch
 from splitbrain.harness.store import ProblemRecord, Results, read_results, samples
 from splitbrain.harness.store.coverage import collect_findings
+from splitbrain.harness.store.signatures import THIRD_PARTY
 from splitbrain.harness.systems.declared import list_third_party_nodes
 from splitbrain.harness.systems.finding_rules import BUSY_LOOP, FORCED_STOP, LATENCY, LEAK
 from splitbrain.harness.test import Test
@@ -98,7 +101,7 @@ class _HarmChecker:
         if note := self._describe_unmeasured(history):
             details[UNTESTED] = note
         titles = "; ".join(harm.title for harm in harms) or "none"
-        return Verdict(
+        verdict = Verdict(
             checker=self.name,
             valid="invalid" if failing else "valid",
             summary=failing[0].sentence if failing else f"Findings, which do not fail the run: {titles}.",
@@ -108,6 +111,10 @@ class _HarmChecker:
             ],
             details=details,
         )
+        failed_at = min((one.at or 0.0 for one in list_failures(self.results.problems)), default=math.inf)
+        if failing and all(harm.at >= failed_at for harm in failing):
+            return doubt(verdict, THIRD_PARTY, "A third-party service had failed, so this proves nothing.")
+        return verdict
 
     def _find_harms(self, history: History) -> Iterator[Harm]:
         yield from iter_sampled_harms(history, self.test, self.record)
@@ -121,7 +128,7 @@ class _HarmChecker:
     def _is_failure(self, harm: Harm) -> bool:
         exempt = ExemptOutages.from_verdicts(self.results.verdicts, self.test.nemesis.safety_only)
         outage = ProblemRecord(kind="recovery", message="", code=harm.kind, at=harm.at, node=harm.node)
-        is_own = harm.node not in self.third_party and not list_failures(self.results.problems)
+        is_own = harm.node not in self.third_party
         return is_own and harm.kind in self.record.fail and exempt.excuse_problem(outage) is None
 
     def _describe_unmeasured(self, history: History) -> str:

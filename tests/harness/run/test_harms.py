@@ -8,9 +8,10 @@ import pytest
 from splitbrain.checkers.faults import FaultEffectiveness
 from splitbrain.harness.history import NEMESIS, History, Op
 from splitbrain.harness.judge.judgement import judge_run
+from splitbrain.harness.judge.third_party import BACK
 from splitbrain.harness.report.usage import read_usage
 from splitbrain.harness.run.harms import add_harms
-from splitbrain.harness.store import StoreError, run_directory, samples
+from splitbrain.harness.store import ProblemRecord, StoreError, run_directory, samples
 from splitbrain.harness.store.coverage import collect_findings
 from splitbrain.harness.store.signatures import list_keys
 from splitbrain.harness.systems.finding_rules import get_finding_rules
@@ -80,6 +81,7 @@ def judge(tmp_path):
         record=(),
         details=(),
         system=None,
+        problems=(),
         **curves,
     ):
         history = build_history(
@@ -95,7 +97,7 @@ def judge(tmp_path):
         )
         found = FaultEffectiveness([], NODES, NODES, seconds=4).check(history).details
         verdict = Verdict(checker="faults", valid="valid", summary="Kept.", details=found | dict(details))
-        return add_harms(judge_run(history, [verdict], []), history, test, tmp_path)
+        return add_harms(judge_run(history, [verdict], problems), history, test, tmp_path)
 
     return judge
 
@@ -107,6 +109,16 @@ def test_a_third_party_only_gets_the_finding_also_in_a_recheck(judge, tmp_path, 
     assert results.outcome == outcome and THREADS in collect_findings(results.verdicts)
     run_directory.write(tmp_path / "verdicts.json", results)
     assert judge(**case).outcome == outcome
+
+
+@pytest.mark.parametrize(
+    ("at", "fail", "outcome"),
+    [(1, ("busy-loop",), "unknown"), (16, ("busy-loop",), "invalid"), (1, (), "valid")],
+)
+def test_the_crash_of_a_third_party_lets_no_failing_finding_pass(judge, at, fail, outcome):
+    crash = ProblemRecord(kind="crash", message="db ended", at=at, node="db", code=BACK)
+    results = judge(cores=steps(0.02, 4, 1.0), record={"fail": fail}, problems=[crash])
+    assert results.outcome == outcome and BUSY in collect_findings(results.verdicts)
 
 
 def slow_third(time):
