@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence
 
 from splitbrain.harness.history import History
 from splitbrain.harness.judge.losses import LostWrites, list_lost_writes
+from splitbrain.harness.judge.third_party import BACK
 from splitbrain.harness.kept.extent import Loss, locate_loss
 from splitbrain.harness.kept.lost_writes import find_writes
 from splitbrain.harness.store import Results
@@ -37,12 +38,13 @@ def locate_losses(history: History, failures: Iterable[Failure], roles: Roles) -
 def find_doubt(results: Results) -> str:
     """Return why a failed run cannot rule out other failures.
 
-    An outage may explain missing evidence. Lost or unfinished work explains only that it was not seen.
+    An outage may explain missing evidence, unlike the crash of a third-party service that has come back.
+    Lost or unfinished work explains only that it was not seen.
     """
     for problem in results.problems:
         if problem.kind in _HARNESS_PROBLEMS and problem.excuse is None:
             return problem.message
-    outages = [problem for problem in results.problems if problem.kind in _OUTAGES]
+    outages = [problem for problem in results.problems if problem.kind in _OUTAGES and problem.code != BACK]
     has_outage = any(not _is_doubt(problem.excuse) for problem in outages) or any(
         verdict.outcome == "liveness" and verdict.valid == "invalid" and not _is_doubt(verdict.excuse)
         for verdict in results.verdicts

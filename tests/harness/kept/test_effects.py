@@ -5,6 +5,7 @@ import pytest
 from splitbrain.harness.history import NEMESIS, History, Op
 from splitbrain.harness.judge.advisory import demote_failures
 from splitbrain.harness.judge.judgement import judge_run
+from splitbrain.harness.judge.third_party import BACK
 from splitbrain.harness.night.cross_check import JudgedRun, cross_check
 from splitbrain.harness.night.gate import Gate
 from splitbrain.harness.options import parse_run_options, resolve
@@ -161,3 +162,18 @@ def test_an_open_loss_leaves_an_outage_after_a_new_address_a_finding(build_recor
     demote_failures(run.results, run.history, "db")
     assert (run.results.counted_outcome, run.results.is_open) == ("allowed", not has_outage)
     assert ("gets a new address: Did not recover" in run.results.summary) == has_outage
+
+
+@pytest.mark.parametrize(
+    ("problems", "doubts", "outcome"),
+    [
+        ([], [], "allowed"),
+        ([ProblemRecord(kind="recovery", message="no answer", node="api")], [], "unknown"),
+        ([ProblemRecord(kind="crash", message="api ended", node="api", at=16)], [], "unknown"),
+        ([], [("unrelated", [])], "unknown"),
+    ],
+)
+def test_an_open_loss_and_a_third_party_that_came_back_hide_nothing(build_record, problems, doubts, outcome):
+    crash = ProblemRecord(kind="crash", message="db ended", node="db", at=15, code=BACK)
+    run = judge(keep(), build_record("kill"), [("kill", DB)], [19], [crash, *problems], doubts)
+    assert run.results.counted_outcome == outcome
