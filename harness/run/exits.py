@@ -53,7 +53,7 @@ class _Crash(NamedTuple):
     """The time of the node's previous exit."""
     facts: ExitRecord
     follows_crash: bool = False
-    """Whether the disturbance in `facts` is the crash of a dependency."""
+    """Whether the disturbance in `facts` is a dependency's crash that fails the run."""
     repeats: int = 0
     """How often the node had already exited by itself since the end of that disturbance."""
     missing: frozenset[str] = frozenset()
@@ -74,6 +74,8 @@ class CrashTracker:
         """The nodes that were still exiting when the run gave up waiting for them."""
         self.services: Mapping[str, str] = {}
         """The `map_services` of the run."""
+        self.third_party: frozenset[str] = frozenset()
+        """The nodes whose crashes do not fail the run."""
         self.start_lines: Mapping[str, Sequence[int]] = {}
         """For a crash image, the `hash_start_lines` of each node in the recorded run."""
         self._starts: dict[str, bytes] = {}
@@ -150,7 +152,8 @@ class CrashTracker:
     def find_awaited_exits(self, cluster: Cluster) -> dict[str, ExitRecord]:
         """Return the last exit of each node whose exits are all excused so far.
 
-        A node whose dependency has crashed is left out, because it may have to exit for ever.
+        A node whose dependency has crashed is left out, because it may have to exit for ever. After the crash
+        of a third party, however, the run can still pass, so the node has to recover.
         """
         crashes = self._add_disturbances(cluster)
         crashed = {one.exit.node for one in crashes if judge_exit(one.facts) is None}
@@ -183,7 +186,8 @@ class CrashTracker:
                 if last := find_last_disturbance(disturbances, node, needed, at):
                     phrase = f"{'during' if at <= last.end else 'after'} {last.describe_for(node, needed)}"
                     crash = self._add_disturbance(crash, phrase, min(last.end, at), crashes)
-                    crash = crash._replace(follows_crash=last.is_crash)
+                    is_red = last.is_crash and self.third_party.isdisjoint(last.nodes or ())
+                    crash = crash._replace(follows_crash=is_red)
                 elif starting.get(node) == at:
                     crash = self._add_disturbance(crash, "while its dependencies were starting", 0.0, crashes)
             if judge_exit(crash.facts) is None:

@@ -254,6 +254,7 @@ class _TestRunner:
         self.exits = CrashTracker(get_log_patterns(test.system), self.collector.secrets)
         self.exits.start_lines = test.resumption.start_lines if test.resumption else {}
         self.exits.services = map_services(test.nodes, test.options.roles)
+        self.exits.third_party = self.problems.third_party
         self.phase = ""
         self._setup_status: str | None = None
         self.errors: dict[str, str] = {}

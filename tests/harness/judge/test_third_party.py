@@ -48,6 +48,11 @@ service.proxy.command = "python3 -S {here}/third_party_shop.py proxy correct {da
 service.proxy.third_party = true
 service.api.port = 8080
 """
+WORKER = """
+service.db.restart = "always"
+service.worker.command = "python3 -S {here}/third_party_shop.py worker MODE {data} {db}"
+service.worker.restart = "always"
+"""
 MAILER = 'service.mailer.command = "sleep 600"\n'
 KILL = "kill:db[start=1 duration=1 times=1]"
 STAYED_DOWN, CRASHED = (f"The third-party service db {what}" for what in ("stayed down", "crashed"))
@@ -184,6 +189,16 @@ def test_a_kill_of_the_database(tmp_path, keys, db, api, outcome):
 def test_its_place_below_an_own_service_changes_nothing(tmp_path, db, api, outcome):
     results = run_shop(tmp_path, MAILER + SHOP + MARKED, db, api, KILL)
     assert results.outcome == outcome, results.summary
+
+
+@pytest.mark.nightly
+@pytest.mark.usefixtures("real_processes")
+@pytest.mark.parametrize(("worker", "outcome"), [("correct", "valid"), ("stuck", "unknown")])
+def test_a_worker_has_to_recover_from_its_crash(tmp_path, worker, outcome):
+    text = SHOP.replace('"4s"', '"12s"') + MARKED + WORKER.replace("MODE", worker)  # longer than the run
+    results = run_shop(tmp_path, text, "crashes", "correct", "none")
+    assert results.outcome == outcome, results.summary
+    assert CRASHED in collect_findings(results.verdicts)
 
 
 @pytest.mark.nightly

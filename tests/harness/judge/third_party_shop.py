@@ -9,7 +9,7 @@ from pathlib import Path
 
 role, mode, data, *upstream = sys.argv[1:]
 IDS, STARTED = Path(data, "ids"), Path(data, "started")
-is_stuck = False
+is_stuck, is_first_start = False, not STARTED.exists()
 
 
 def sync(path):
@@ -23,6 +23,8 @@ def serve_from_file(method, path):
         with IDS.open("a") as file:
             file.write(f"\n{path[1:]}.\n")
         sync(IDS)
+        if mode == "crashes" and is_first_start and len(IDS.read_text().split()) >= 10:
+            os._exit(1)
     return "\n".join(line[:-1] for line in IDS.read_text().split() if line.endswith(".")).encode()
 
 
@@ -35,7 +37,9 @@ def serve_from_upstream(method, path):
         return urllib.request.urlopen(request, timeout=2).read()
     except OSError:
         is_stuck = mode == "stuck"
-        if mode == "exits":
+        if role == "worker":
+            time.sleep(0.5)  # so that the database's exit is seen first
+        if mode == "exits" or role == "worker":
             os._exit(1)
         raise
 
@@ -64,6 +68,13 @@ class Handler(BaseHTTPRequestHandler):
 
 if mode == "shouts":
     print("ALARM", flush=True)
+if role == "worker":
+    if STARTED.exists() and mode == "stuck":
+        sys.exit("FATAL: the last job is half done")
+    STARTED.touch()
+    while True:
+        serve_from_upstream("GET", "/")
+        time.sleep(0.02)
 if role == "db":
     if STARTED.exists() and mode == "refuses":
         sys.exit("FATAL: lock file is empty")
