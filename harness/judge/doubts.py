@@ -64,7 +64,7 @@ UNCLEAR_RESPONSES: Mapping[str | None, tuple[str, str]] = {
 
 _UNFINISHED_KINDS = frozenset({"not-empty", "missing", "deleted", "replicas-differ"})
 
-_EXIT_SECONDS = 5.0
+EXIT_SECONDS = 5.0
 """How long a crashing process may have been out of service before it exits."""
 
 _TIMED = ("setup", "recovery", "no-success", "injection", "crowded")
@@ -191,7 +191,7 @@ def _drop_crashes_after_evidence(
     last = max(max(evidence.operations) for evidence in verdict.evidence)
     if any(invocation.index <= last and completion is None for invocation, completion in history.pairs()):
         return problems  # an operation that never completed may have become late at any time
-    latest = history.ops[last].time / 1e9 + _EXIT_SECONDS
+    latest = history.ops[last].time / 1e9 + EXIT_SECONDS
     return [problem for problem in problems if problem.at is None or problem.at <= latest]
 
 

@@ -80,11 +80,17 @@ def _describe(failure: ProblemRecord) -> str:
 
 
 def _may_cause_problem(failure: ProblemRecord, problem: ProblemRecord) -> bool:
-    """An earlier exit is the failure's too if all that it lacks for an excuse is the node's return."""
+    """An earlier exit is the failure's too if all that it lacks for an excuse is the node's return.
+
+    So is an orderly one under a restart policy just before it: a server drops its connections before it ends.
+    """
     since = failure.at or 0.0
     is_late = (problem.at or 0.0) >= since
     are_explained = (
-        one.at >= since or restarts.judge_exit(replace(one, has_come_back=True)) for one in problem.exits
+        one.at >= since
+        or (one.is_covered and one.is_orderly and one.at >= since - doubts.EXIT_SECONDS)
+        or restarts.judge_exit(replace(one, has_come_back=True))
+        for one in problem.exits
     )
     is_exit = problem.kind == "crash" and (is_late or (bool(problem.exits) and all(are_explained)))
     return problem.excuse is None and (is_exit or problem.kind == "recovery")

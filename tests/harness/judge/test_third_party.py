@@ -86,6 +86,9 @@ OUTAGE = ProblemRecord(kind="recovery", message="no operation succeeded", node="
         (crash("api", 2), "crashed", "crashed"),
         (crash("api", 2, exits=(WAITING,)), "unknown", "unknown"),
         (crash("api", 2, exits=(ExitRecord(at=2), ExitRecord(at=6))), "crashed", "crashed"),
+        (crash("api", 4, exits=(ExitRecord(at=4, is_covered=True, is_orderly=True),)), "unknown", "unknown"),
+        (crash("api", 4, exits=(ExitRecord(at=4, is_orderly=True),)), "crashed", "crashed"),
+        (crash("api", 4, exits=(ExitRecord(at=4, is_covered=True),)), "crashed", "crashed"),
         (violation("missing"), "unknown", "invalid"),
         (violation("duplicated"), "invalid", "invalid"),
         (violation("lost", "set-full"), "invalid", "invalid"),
@@ -100,6 +103,11 @@ def test_its_failure_puts_in_doubt_only_what_it_can_have_caused(other, if_down, 
         assert judge_run(History([]), verdicts, results.problems).outcome == outcome
         if (code, outcome) == (DOWN, "unknown"):
             assert "db-1" in results.summary and "A third-party service failed" in list_keys(results)[0]
+
+
+def test_an_orderly_exit_well_before_its_crash_counts():
+    own = crash("api", 2, exits=(ExitRecord(at=2, is_covered=True, is_orderly=True),))
+    assert judge_run(History([]), [], [own, crash("db", 8, BACK)]).outcome == "crashed"
 
 
 def test_its_finding_is_no_evidence_for_a_pass():
