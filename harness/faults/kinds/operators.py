@@ -26,15 +26,15 @@ _REPLACE = (
 _CHANGES = {
     "replace": _REPLACE,
     "replace-minority": _REPLACE,
-    "restart": ("restart {nodes}{in_turn}", "{were} shut down (SIGTERM) and restarted{in_turn}"),
+    "restart": ("restart {nodes}{in_turn}", "{were} shut down gracefully and restarted{in_turn}"),
     "restart-minority": (
         "shut down {nodes} for 6 s",
-        "{were} shut down (SIGTERM), and restarted 6 s later",
+        "{were} shut down gracefully, and restarted 6 s later",
     ),
     "hand-over": ("transfer the leadership to {nodes}", "the leadership was transferred to {nodes}"),
     "rename": (
         "restart {nodes} under another name",
-        "{were} shut down (SIGTERM), and restarted under another name",
+        "{were} shut down gracefully, and restarted under another name",
     ),
     "move": (
         "swap the disks of {nodes}",
@@ -46,7 +46,7 @@ _CHANGES = {
     ),
     "leave": (
         "restart {nodes}, and offer it the leadership while it shuts down",
-        "{were} shut down (SIGTERM), offered the leadership again meanwhile, and restarted",
+        "{were} shut down gracefully, offered the leadership again meanwhile, and restarted",
     ),
 }
 """The words of each membership change: as a step of a script, and as a sentence."""
@@ -111,7 +111,7 @@ class UpgradeRecord(ActionRecord, frozen=True, kw_only=True):
         if not self.nodes:
             return None
         new = join_words([*map(quote, self.to)]) or "another version"
-        text = f"{narration.name_passive(self.nodes)} shut down (SIGTERM) and restarted with {new}"
+        text = f"{narration.name_passive(self.nodes)} shut down gracefully and restarted with {new}"
         text += ", one after the other" * (len(self.nodes) > 1)
         if narration.seconds is not None and narration.revived:
             text += f", and switched back in the same way {format_duration(narration.seconds)} later"
