@@ -1,5 +1,7 @@
 """The exit codes that are not verdicts, and the commands' errors and lines of output."""
 
+import codecs
+import io
 import sys
 
 from splitbrain.harness.terminal import make_printable
@@ -25,6 +27,12 @@ def describe_error(error: Exception) -> str:
     if isinstance(error, OSError) and error.filename is not None:
         return f"{error.filename}: {error.strerror}"
     return str(error)
+
+
+def escape_unencodable_output() -> None:
+    """Make the standard output escape the characters that its encoding lacks, as the standard error does."""
+    if isinstance(sys.stdout, io.TextIOWrapper) and codecs.lookup(sys.stdout.encoding).name != "utf-8":
+        sys.stdout.reconfigure(errors="backslashreplace")
 
 
 def print_line(line: str) -> None:

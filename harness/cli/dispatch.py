@@ -26,6 +26,7 @@ from splitbrain.harness.cli._output import (
     INTERRUPTED,
     USAGE_ERROR,
     CommandError,
+    escape_unencodable_output,
     print_error,
     print_line,
     print_lines,
@@ -40,6 +41,7 @@ _READERS = ("serve", "compare")
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run the command line, and return the exit code."""
+    escape_unencodable_output()
     words = sys.argv[1:] if arguments is None else arguments
     dispatch = _dispatch_for_bisection if "--bisect" in words else _dispatch
     return stop_when_output_closes(lambda: dispatch(arguments))

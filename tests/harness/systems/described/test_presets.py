@@ -1,6 +1,8 @@
 """The keys that describe a dependency: `preset`, `third_party` and `stop_signal`."""
 
+import os
 import re
+import subprocess
 import tomllib
 from pathlib import Path
 from unittest.mock import Mock
@@ -19,6 +21,7 @@ from splitbrain.harness.systems.described.service import Service
 from splitbrain.harness.systems.described.system import DescribedSystem, create_system_from_file
 from splitbrain.harness.systems.options import Roles
 from splitbrain.harness.worlds.kubernetes.cluster import PodCluster
+from tests.support.commands import SPLITBRAIN
 
 PRESETS = ("postgres", "mariadb", "redis", "rabbitmq")
 API = 'requests_to = "api"\nport = 80\n[service.api]\ncommand = "sleep 9"\n'
@@ -157,6 +160,14 @@ def test_doctor_prints_the_services_as_toml(tmp_path, capsys):
         7,
     )
     assert main(["doctor", f"--system={tmp_path}/absent.toml"]) == 64
+
+
+@pytest.mark.parametrize(("encoding", "shown"), [("ascii", r"caf\xe9"), ("utf-8", "café")])
+def test_doctor_escapes_what_the_terminal_cannot_show(tmp_path, encoding, shown):
+    (tmp_path / "app.toml").write_text('command = "echo café"', encoding="utf-8")
+    command = [*SPLITBRAIN, "doctor", f"--system={tmp_path}/app.toml"]
+    output = subprocess.check_output(command, env=os.environ | {"PYTHONIOENCODING": encoding})
+    assert f'command = "echo {shown}"' in output.decode()
 
 
 def test_a_world_that_cannot_choose_the_signal_says_so(tmp_path, monkeypatch):
