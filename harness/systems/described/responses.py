@@ -104,9 +104,11 @@ class Reply:
     def describe(self) -> str:
         """Return the status and the start of the body, on one line and without secrets."""
         response = self.response
-        if isinstance(self.action, Command) and response.status:  # a program ends with its reason
+        if isinstance(self.action, Command) and response.status:
             output = (response.errors.strip() or response.body).decode(errors="replace")
-            shown = " ".join(self.credentials.hide(output).split())[-_OUTPUT_MAX:]
+            shown = " ".join(self.credentials.hide(output).split())
+            if len(shown) > _OUTPUT_MAX:  # the reason ends a traceback, but precedes a usage text
+                shown = f"{shown[:_SHOWN_MAX]} ... {shown[_SHOWN_MAX - _OUTPUT_MAX :]}"
             return f"exit status {response.status}: {msgspec.json.encode(shown).decode()}"
         return summarize_response(response.status, self.hide_secrets())
 
