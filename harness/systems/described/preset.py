@@ -66,6 +66,18 @@ def describe_missing_program(service: Service, directory: str) -> str | None:
     return None
 
 
+def explain_own_prepare(service: Service, content: Mapping[str, Any]) -> str:
+    """Return a clause for the error of a `prepare` that has replaced the preset's, or ""."""
+    if service.preset is None:
+        return ""
+    table = content["service"][service.name] if service.name else content
+    if table.get("prepare") == _load(service.preset)[0]["prepare"]:
+        return ""
+    return (
+        "; this replaces the preset's `prepare` and runs before the server starts, so create tables in a job"
+    )
+
+
 @cache
 def _load(preset: str) -> tuple[Mapping[str, Any], _Installation]:
     keys = tomllib.loads((_DIRECTORY / f"{preset}.toml").read_text(encoding="utf-8"))

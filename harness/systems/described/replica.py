@@ -12,6 +12,7 @@ from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.described.actions import Action, Call, Command, Request
 from splitbrain.harness.systems.described.description import Description
 from splitbrain.harness.systems.described.performer import ActionContext, Performer
+from splitbrain.harness.systems.described.preset import explain_own_prepare
 from splitbrain.harness.systems.described.responses import MISSING, Reply
 from splitbrain.harness.systems.described.service import Service
 from splitbrain.harness.systems.described.templates import (
@@ -114,6 +115,7 @@ class Replica:
                         await self._perform(performer, [action], node)
                 except (Refused, Indeterminate, OSError) as error:
                     why = _describe(error, action, f"it did not end within {timeout:g} s{remedy}")
+                    why += explain_own_prepare(self.service, self._description.content)
                     raise SetupError(why if self.service.name else f"{self.host}: {why}") from error
         self._is_prepared = True
 

@@ -11,6 +11,7 @@ import pytest
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.described.system import create_system_from_file
 from splitbrain.harness.systems.options import Roles
+from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.netns.cluster import Netns
 from tests.support.commands import ROOT, get_only_run, replace_in, require_programs, run_test
 from tests.support.shop import copy_shop
@@ -157,3 +158,17 @@ def test_a_program_is_found_on_the_service_s_own_path(tmp_path):
 
     text = '[service.db]\ncommand = "server"\nenv.PATH = "{here}/bin:{env:PATH}"'
     run_on_cluster(tmp_path, text, test, has_disks=False)
+
+
+@pytest.mark.parametrize(
+    ("keys", "has_advice"),
+    [
+        ('preset = "redis"\nprepare = "redis-cli ping"', True),
+        ('preset = "redis"\nsetup = "redis-cli ping"', True),
+        ('command = "sleep 9"\nprepare = "false"', False),
+    ],
+)
+def test_a_failed_prepare_says_that_it_has_replaced_the_preset_s(tmp_path, keys, has_advice):
+    with pytest.raises(SetupError, match="exit status 1") as raised:
+        run_on_cluster(tmp_path, f"[service.db]\n{keys}", None, has_disks=False)
+    assert ("create tables in a job" in str(raised.value)) == has_advice
