@@ -36,6 +36,8 @@ class _Installation(msgspec.Struct, forbid_unknown_fields=True):
     debian_directory: str = ""
     """A pattern for the directory of Debian's server, if PATH may lack it."""
     conda: str = ""
+    image_variables: str = ""
+    """A pattern for the variables with which the server's Docker image creates users and databases."""
 
 
 def expand_presets(reader: Reader) -> Mapping[str, Any]:
@@ -98,6 +100,10 @@ def _expand(reader: Reader, table: Any, prefix: str) -> Any:
         del merged["prepare"]
     own, shared = table.get("env", {}), reader.content.get("env", {})
     if isinstance(own, dict) and isinstance(shared, dict):
+        if not table.keys() & {"command", "prepare", "setup"}:  # the user's own scripts may read them
+            for name in (one for one in own if re.fullmatch(installation.image_variables, one)):
+                why = "only the Docker image reads it; use the user and database `app`, or add yours in a job"
+                reader.warn(f"{prefix}env.{name}", why)
         path = str((shared | own).get("PATH", _INHERITED_PATH))
         longer = "image" not in reader.content and _extend_path(path, installation, reader.directory)
         if env := {**keys.get("env", {}), **own, **({"PATH": longer} if longer else {})}:

@@ -87,6 +87,20 @@ def test_a_service_s_own_keys_override_its_preset(tmp_path):
     assert db.command[-4:] == ["--appendfsync", "always", "--hz", "{HZ}"]
 
 
+@pytest.mark.parametrize(
+    ("keys", "warned"),
+    [
+        ('preset = "mariadb", env.MYSQL_USER = "shop"', ["service.db.env.MYSQL_USER"]),
+        ('preset = "postgres", env = { POSTGRES_DB = "shop", TZ = "UTC" }', ["service.db.env.POSTGRES_DB"]),
+        ('preset = "postgres", env.POSTGRES_DB = "shop", prepare = "sh init.sh"', []),
+        ('preset = "rabbitmq", env.RABBITMQ_DEFAULT_USER = "shop"', []),
+    ],
+)
+def test_a_variable_that_only_the_docker_image_reads_gets_a_warning(tmp_path, keys, warned):
+    warnings = load(tmp_path, f"service.db = {{ {keys} }}").description.warnings
+    assert [one.split(": ")[1] for one in warnings] == warned
+
+
 def test_the_top_level_may_have_a_preset(tmp_path):
     description = load(tmp_path, 'preset = "redis"\nnodes = 1').description
     assert (description.command[0], description.port) == ("redis-server", 6379)
