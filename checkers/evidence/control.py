@@ -9,20 +9,31 @@ Rules
 2. A run without faults is its own control, so its other errors are excused.
 3. Otherwise the errors are compared with the control's at the same operations, nodes and age. Without a
    control, the baseline decides.
-4. A control that ended early proves nothing, and leaves the errors in doubt.
+4. The kinds of error that the control lacks are also judged alone. A rate limiter lets as many requests pass
+   when others fail before they reach it, so the sum hides those.
+5. A control that ended early proves nothing, and leaves the errors in doubt.
 """
 
 from __future__ import annotations
 
 import math
-from collections import Counter
-from dataclasses import dataclass
+from collections import Counter, defaultdict
+from dataclasses import dataclass, replace
 from typing import Literal, NamedTuple
 
 import msgspec
+import numpy as np
 
-from splitbrain.checkers.evidence._shortfalls import Stretch
-from splitbrain.checkers.service_account import ERROR, UNCOUNTED, Attempts, get_service_account
+from splitbrain.checkers.evidence._relapses import Relapses
+from splitbrain.checkers.evidence._shortfalls import Stretch, iter_stretches
+from splitbrain.checkers.service_account import (
+    DECLINE,
+    ERROR,
+    NEVER_NS,
+    UNCOUNTED,
+    Attempts,
+    get_service_account,
+)
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.faults.operations import CONTROL
 from splitbrain.harness.faults.timeline import list_injected_faults
@@ -35,6 +46,8 @@ _SHEDDING_STATUSES = (429, 503)
 _SHEDDING_SHARE_MIN = 0.05
 """The least share of answers of a server that sheds load. Any other must answer `recovery.MARGIN`."""
 
+_Result = Literal["usual", "worse", "unknown"]
+
 
 class Tally(msgspec.Struct, frozen=True, array_like=True):
     """A control's attempts at one operation on one node that began in one second."""
@@ -43,7 +56,8 @@ class Tally(msgspec.Struct, frozen=True, array_like=True):
     operation: str | None
     node: str | None
     attempts: int
-    errors: int
+    errors: dict[str, int]
+    """The number of errors of each kind."""
 
 
 class Control(msgspec.Struct, frozen=True):
@@ -58,12 +72,11 @@ class Control(msgspec.Struct, frozen=True):
         """Summarize the first `seconds` of a control's own history."""
         attempts = get_service_account(history).attempts.between(0, seconds * 10**9)
         attempts = attempts.take((attempts.result != UNCOUNTED) & (attempts.ended_ns <= history.time[-1]))
-        keys = [
-            (at // 10**9, *stream)
-            for at, stream in zip(attempts.began_ns.tolist(), _list_streams(attempts), strict=True)
-        ]
-        errors = Counter(key for key, result in zip(keys, attempts.result, strict=True) if result == ERROR)
-        tallies = [Tally(*key, count, errors[key]) for key, count in Counter(keys).items()]
+        kinds: defaultdict[tuple[int, str | None, str | None], list[str]] = defaultdict(list)
+        streams, errors = _list_streams(attempts), _list_error_kinds(history, attempts)
+        for at, stream, kind in zip(attempts.began_ns.tolist(), streams, errors, strict=True):
+            kinds[at // 10**9, *stream].append(kind)
+        tallies = [Tally(*key, len(some), {**Counter(filter(None, some))}) for key, some in kinds.items()]
         return cls(min(seconds, math.ceil(history.time[-1] / 1e9)), tallies)
 
 
@@ -76,7 +89,7 @@ def read_control(history: History) -> Control | None:
 class Comparison(NamedTuple):
     """How a stretch's errors compare with those without faults."""
 
-    result: Literal["usual", "worse", "unknown"] | None = None
+    result: _Result | None = None
     """None if the baseline decides."""
     sentence: str = ""
     """What the control showed, with a space before it."""
@@ -116,7 +129,7 @@ class WithoutFaults:
         # A fault can bring the end of a burst forward, so the control's errors may begin later.
         onset = min((one.second for one in same if one.errors and one.second >= begin), default=begin)
         begin = min(onset, (begin + end) // 2)
-        return _compare_shares(stretch, [one for one in same if one.second >= begin])
+        return _compare_shares(self.history, stretch, [one for one in same if one.second >= begin])
 
     def _is_lasting_outage(self, stretch: Stretch) -> bool:
         attempts, bound_ns = stretch.attempts, stretch.bounds.bound_ns
@@ -130,8 +143,9 @@ class WithoutFaults:
         return stretch.is_outage and not is_shedding
 
 
-def _compare_shares(stretch: Stretch, tallies: list[Tally]) -> Comparison:
-    attempts, errors = sum(one.attempts for one in tallies), sum(one.errors for one in tallies)
+def _compare_shares(history: History, stretch: Stretch, tallies: list[Tally]) -> Comparison:
+    kinds = sum((Counter(one.errors) for one in tallies), Counter[str]())
+    attempts, errors = sum(one.attempts for one in tallies), kinds.total()
     answers = attempts - errors
     sentence = f" Without faults, {answers:,} of {attempts:,} got an answer at that age."
     if not attempts:
@@ -141,9 +155,43 @@ def _compare_shares(stretch: Stretch, tallies: list[Tally]) -> Comparison:
     counts = stretch.answers, len(stretch.attempts)
     if standard.is_missed(*counts) and standard.was_better(*counts):
         return Comparison("worse", sentence)
+    own = _list_error_kinds(history, stretch.attempts)
+    scale = recovery.MARGIN * attempts / len(own)
     # A control with far fewer errors may only be too small to prove the difference.
-    is_usual = errors / attempts >= recovery.MARGIN * len(stretch.errors) / len(stretch.attempts)
-    return Comparison("usual" if is_usual else None, sentence)
+    if errors < scale * len(stretch.errors):
+        return Comparison(None, sentence)
+    new = Counter(
+        {kind: count for kind, count in Counter(own).items() if kind and kinds[kind] < scale * count}
+    )
+    rare = sum(kinds[kind] for kind in new)
+    share = max(1 - rare / attempts - recovery.TOLERANCE, _SHEDDING_SHARE_MIN)
+    standard = recovery.Standard(attempts - rare, attempts, share, share, is_proven=False)
+    if (result := _judge_alone(stretch, [kind in new for kind in own], standard)) != "usual":
+        [(kind, count)] = new.most_common(1)
+        sentence += f" But {count:,} errors were “{kind}”, against {kinds[kind]:,}."
+    return Comparison(result, sentence)
+
+
+def _judge_alone(stretch: Stretch, is_counted: list[bool], standard: recovery.Standard) -> _Result:
+    """Judge some errors of a stretch, as if its other attempts had been answered."""
+    attempts = replace(stretch.attempts, result=np.where(is_counted, ERROR, DECLINE).astype(np.int8))
+    parts = [*iter_stretches(attempts, standard, stretch.bounds)]
+    series = Relapses.find(attempts, parts).judge(baseline_ns=NEVER_NS)  # the control is as old as the run
+    if "failed" in (series, *(one.judge() for one in parts)):
+        return "worse"
+    is_open = stretch.may_go_on and (series or any(one.is_unresolved() for one in parts))
+    return "unknown" if is_open else "usual"
+
+
+def _list_error_kinds(history: History, attempts: Attempts) -> list[str]:
+    """Return the status of each error, or else its code. Any other attempt gets an empty string."""
+    completions = history.operations.complete[attempts.row].tolist()
+    return [
+        str(history.ops[at].status or attempts.codes[code]) if result == ERROR else ""
+        for at, code, result in zip(
+            completions, attempts.code.tolist(), attempts.result.tolist(), strict=True
+        )
+    ]
 
 
 def _list_streams(attempts: Attempts) -> list[tuple[str | None, str | None]]:

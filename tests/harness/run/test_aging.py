@@ -74,6 +74,8 @@ def has_control(run):
         ("tight", PAUSE, "valid", True),
         ("throttled", PAUSE, "no liveness", True),
         ("limited+third", PAUSE, "no liveness", True),
+        ("third+limited", PAUSE, "no liveness", True),
+        ("stall+limited", PAUSE, "valid", True),
         ("limited+dies", "none", "no liveness", False),
         ("limited+lease", PAUSE, "no liveness", False),
     ],
