@@ -12,6 +12,7 @@ from collections.abc import Sequence
 
 from splitbrain.checkers.elle import consistency
 from splitbrain.checkers.elle.transactions import Workload as Model
+from splitbrain.checkers.evidence.old_data import Key, OldDataIsServed
 from splitbrain.checkers.evidence.operations import WRITING_TRANSACTION
 from splitbrain.checkers.evidence.requirement import Requirement
 from splitbrain.checkers.isolation import Isolation
@@ -56,6 +57,9 @@ class Append(Workload):
     def generator(self, test: Test) -> Source:
         return create_transaction_generator(self.write)
 
+    def build_write(self, key: Key, value: int) -> Operation:
+        return Operation("txn", [[self.write, key, value]])
+
     def make_probe_operation(self) -> Operation:
         return PROBE
 
@@ -67,7 +71,10 @@ class Append(Workload):
         return TransactionClient(await open_atomic_client(test, cluster, node))
 
     def list_requirements(self, test: Test) -> Sequence[Requirement]:
-        return require_visible_writes(test, WRITING_TRANSACTION, list_transaction_accesses)
+        return [
+            OldDataIsServed(),
+            *require_visible_writes(test, WRITING_TRANSACTION, list_transaction_accesses),
+        ]
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         return Isolation(

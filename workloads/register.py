@@ -21,7 +21,7 @@ import msgspec
 
 from splitbrain.checkers.convergence import EVENTUAL, EventualRegister, list_register_goals
 from splitbrain.checkers.evidence.final_reads import LastReadsAreComplete
-from splitbrain.checkers.evidence.old_data import OldDataIsServed
+from splitbrain.checkers.evidence.old_data import Key, OldDataIsServed
 from splitbrain.checkers.evidence.operations import OperationsRecover
 from splitbrain.checkers.evidence.requirement import Requirement
 from splitbrain.checkers.evidence.visibility import WritesAreSeen
@@ -110,6 +110,9 @@ class Register(Workload):
         if _can_lag_hide_loss(test):  # its final reads wait for the kept value
             return None
         return next((op for op in baseline if op.f == "write" and str(op.key).startswith(KEPT_KEY)), None)
+
+    def build_write(self, key: Key, value: int) -> Operation:
+        return Operation("write", value, key)
 
     def final_generator(self, test: Test) -> Source:
         return (

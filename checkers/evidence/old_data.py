@@ -2,26 +2,47 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass
 
 import numpy as np
+from numpy.typing import NDArray
 
 from splitbrain.checkers.evidence.requirement import Finding, ObservedRun, Requirement
 from splitbrain.checkers.service_account import ERROR, NEVER_NS, SUCCESS, Attempts, get_service_account
-from splitbrain.harness.history import OK
+from splitbrain.harness.history import OK, Op
 
 _ATTEMPTS_MIN = 8
 
+Key = int | str | None
 
-def find_unwritable_keys(run: ObservedRun) -> dict[int | str | None, Attempts]:
+
+def list_written_keys(op: Op) -> list[Key]:
+    """Return the keys that an operation on a register, or a transaction, sets out to write."""
+    if op.f == "txn":
+        return [*dict.fromkeys(key for f, key, _ in op.value if f != "r")]
+    return [op.key] if op.f in ("write", "cas") else []
+
+
+def find_unwritable_keys(run: ObservedRun) -> dict[Key, Attempts]:
     """Return the failed writes since the last heal to each key that was written only before it."""
-    writes = get_service_account(run.history).attempts.of_operations(("write", "cas"))
-    keys, is_late = run.history.operations.key[writes.row], writes.began_ns >= (run.heal_ns or NEVER_NS)
-    is_success, is_failure = writes.result == SUCCESS, is_late & (writes.result == ERROR)
-    old = np.setdiff1d(keys[is_success], keys[is_success & is_late])
-    failing = np.intersect1d(old, keys[is_failure]).tolist()
-    return {run.history.keys[code]: writes.take(is_failure & (keys == code)) for code in failing}
+    history, attempts = run.history, get_service_account(run.history).attempts
+    is_late = attempts.began_ns >= (run.heal_ns or NEVER_NS)
+
+    def group(is_chosen: NDArray[np.bool_]) -> dict[Key, list[int]]:
+        positions = defaultdict(list)
+        for position in np.flatnonzero(is_chosen).tolist():
+            for key in list_written_keys(history.ops[int(history.operations.invoke[attempts.row[position]])]):
+                positions[key].append(position)
+        return positions
+
+    failing = group(is_late & (attempts.result == ERROR))
+    if not failing:
+        return {}
+    is_success = attempts.result == SUCCESS
+    old = group(is_success & ~is_late).keys() - group(is_success & is_late).keys()
+    return {key: attempts.take(np.array(some)) for key, some in failing.items() if key in old}
 
 
 @dataclass(frozen=True)
@@ -32,8 +53,8 @@ class OldDataIsServed(Requirement):
     deadline, on a node that writes other keys, has not recovered.
     """
 
-    prefix: str
-    """The start of the keys that are written once, and then left alone until the final phase."""
+    prefix: str = "kept"
+    """The start of the registers that are written once, and then left alone until the final phase."""
 
     def check(self, run: ObservedRun) -> Iterator[Finding]:
         yield from _describe_unwritable_keys(run)
@@ -58,13 +79,15 @@ class OldDataIsServed(Requirement):
 
 def _describe_unwritable_keys(run: ObservedRun) -> Iterator[Finding]:
     heal_ns, bound_ns, limit_ns = run.compute_bounds(run.heal_ns or 0, 0.0)
-    writes = get_service_account(run.history).attempts.between(heal_ns).of_operations(("write",))
-    serving = writes.take(writes.result == SUCCESS)
-    # After a failover, only the latest successes show which node accepts writes.
-    nodes = serving.take(slice(-1, None)).group_by_node().keys()
-    for key, errors in find_unwritable_keys(run).items() if nodes else ():
+    attempts, history = get_service_account(run.history).attempts.between(heal_ns), run.history
+    successes = history.operations.invoke[attempts.row[attempts.result == SUCCESS]].tolist()
+    # After a failover, only the latest success shows which node accepts writes.
+    latest = next(filter(list_written_keys, map(history.ops.__getitem__, reversed(successes))), None)
+    if latest is None:
+        return
+    for key, errors in find_unwritable_keys(run).items():
         since_ns = int(errors.began_ns[0])
-        late = errors.on_nodes(nodes).between(max(since_ns + bound_ns, heal_ns + limit_ns))
+        late = errors.on_nodes([latest.node]).between(max(since_ns + bound_ns, heal_ns + limit_ns))
         if late and len(errors) >= _ATTEMPTS_MIN:
             last = errors.get_last_completion(run.history)
             sentence = (

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 import msgspec
 
 from splitbrain.checkers.deadlines import allow_for_backoff, compute_skew_seconds
 from splitbrain.checkers.evidence.detection import FailureOutlastsBound
-from splitbrain.checkers.evidence.old_data import find_unwritable_keys
+from splitbrain.checkers.evidence.old_data import find_unwritable_keys, list_written_keys
 from splitbrain.checkers.evidence.operations import OperationsRecover, ServiceCollector, classify_operation
 from splitbrain.checkers.evidence.requirement import (
     BASELINE_MAX,
@@ -99,6 +99,11 @@ def list_abandoned_keys(driver: PhaseDriver) -> list[int | str | None]:
     """Return the keys whose writes have all failed since the last heal, those with the most writes first."""
     writes = find_unwritable_keys(ObservedRun(driver.recorder.read_history(), 0.0))
     return sorted(writes, key=lambda key: -len(writes[key]))
+
+
+def list_acknowledged_keys(completions: Iterable[Op]) -> list[int | str | None]:
+    """Return the key of each successful write, in their order."""
+    return [key for op in completions if op.type == "ok" for key in list_written_keys(op)]
 
 
 def measure_skew_seconds(test: Test, history: History, at_ns: int) -> float:

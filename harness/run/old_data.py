@@ -17,7 +17,7 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.history import Op
 from splitbrain.harness.run.driver import PhaseDriver
-from splitbrain.harness.run.evidence import find_deadline_ns, list_abandoned_keys
+from splitbrain.harness.run.evidence import find_deadline_ns, list_abandoned_keys, list_acknowledged_keys
 from splitbrain.harness.test import Test
 
 _AGE_SECONDS = 1.1
@@ -28,6 +28,8 @@ _PAUSE_SECONDS = 0.25
 _UNUSED_VALUE = 1_000_000_000
 """Above the numbers that a workload writes, and within 32 bits."""
 _ABANDONED_KEYS_MAX = 3
+_CONFIRMATIONS = 150
+"""So many successes end any shortfall. Without them, a key's errors would seem to go on as the run ends."""
 
 
 @runtime_checkable
@@ -37,20 +39,38 @@ class KeepsOldData(Protocol):
     def find_kept_write(self, test: Test, baseline: Sequence[Op]) -> Op | None: ...
 
 
+@runtime_checkable
+class RetiresKeys(Protocol):
+    """A workload that writes integers to a key for some time, and then moves on to a new one."""
+
+    def build_write(self, key: int | str | None, value: int) -> Operation: ...
+
+
 async def revisit_old_data(test: Test, driver: PhaseDriver) -> None:
     """Read and update the kept value, and then write the keys that have had only errors since the heal."""
-    if not isinstance(test.workload, KeepsOldData):
+    workload = test.workload
+    if not isinstance(workload, RetiresKeys):
         return
-    kept = test.workload.find_kept_write(test, driver.baseline)
+    kept = workload.find_kept_write(test, driver.baseline) if isinstance(workload, KeepsOldData) else None
     if kept is not None and not await _revisit_kept_value(test, driver, kept):
         return
     # A write would hide that eventual replicas differ. The simulator inspects the servers' data itself.
     if test.is_simulated or (test.promise is not None and test.promise.is_eventual):
         return
+    keys = list_abandoned_keys(driver)[:_ABANDONED_KEYS_MAX]
+    if not keys and kept is None:
+        # A long outage retires all old keys. The final reads may still expect the run's first write.
+        keys = list_acknowledged_keys(driver.baseline)[1:][-1:]
     values = itertools.count(_UNUSED_VALUE)
-    for key in list_abandoned_keys(driver)[:_ABANDONED_KEYS_MAX]:
-        if not await _retry(test, driver, partial(_write, test, driver, key, values), is_owed=True):
+    for key in keys:
+        write = partial(_write, test, driver, key, values)
+        if await write():
+            continue
+        if not await _retry(test, driver, write, is_owed=True):
             return
+        for _ in range(_CONFIRMATIONS):
+            if not await write():
+                break
 
 
 async def _revisit_kept_value(test: Test, driver: PhaseDriver, kept: Op) -> bool:
@@ -89,8 +109,9 @@ def _list_threads(test: Test) -> range:
 
 async def _write(test: Test, driver: PhaseDriver, key: int | str | None, values: Iterator[int]) -> list[Op]:
     """Write the next value through each node in turn, until one accepts it."""
+    assert isinstance(test.workload, RetiresKeys)
     for thread in _list_threads(test):
-        write = gen.on_threads({thread}.__contains__, Operation("write", next(values), key))
+        write = gen.on_threads({thread}.__contains__, test.workload.build_write(key, next(values)))
         if successes := await _collect_successes(driver, write):
             return successes
     return []

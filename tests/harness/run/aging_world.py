@@ -3,6 +3,7 @@
 It runs beside the files of benchmarks/judgement/planted.
 """
 
+import json
 import math
 from collections import Counter
 from random import Random
@@ -42,12 +43,27 @@ class Shop(_Backend):
         return math.inf if is_stuck else self._now() + 4 * ("slow-worker" in self.modes)
 
     def respond(self, node, method, path, body):
+        if path == "/txn":
+            return self._transact(node, json.loads(body)), 0.0
         if method != "GET":
             self.turns[node] += 1
             for mode in self.modes:
                 if response := self._intercept(mode, node, path.rpartition("/")[2]):
                     return response, 0.0
         return super().respond(node, method, path, body)
+
+    def _transact(self, node, micros):
+        keys = [key for f, key, _ in micros if f != "r"]
+        errors = (self._intercept(mode, node, key) for mode in self.modes for key in keys)
+        if error := (self.away and UNAVAILABLE) or next(filter(None, errors), None):
+            return error
+        for micro in micros:
+            f, key, value = micro
+            if f == "r":
+                micro[2] = self._values.get(key)
+            else:
+                self._values[key] = value if f == "w" else [*self._values.get(key, ()), value]
+        return 200, json.dumps(micros)
 
     def _intercept(self, mode, node, key):
         age, since, calm = (self._now() - at for at in (self.started, self.failed, self.healed))

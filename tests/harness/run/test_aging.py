@@ -33,6 +33,10 @@ order = { request = "POST /order/{id}", fail = 429 }
 [checks]
 listed = { request = "GET /list/", exactly_once = "order" }
 """
+TRANSACTIONS = """
+[http]
+execute_one_shot_transaction = { request = "POST /txn", body = "{micros}" }
+"""
 PAUSE = "pause:db[start=3 duration=1]"
 
 
@@ -136,5 +140,24 @@ def test_each_replica_gets_a_baseline(shop):
 )
 def test_keys_from_before_the_faults_must_be_writable_again(shop, mode, outcome):
     run = shop.test(mode, "kill:db", "--rate=50", settings='promises = ["register"]', actions=STORE)
+    assert run["outcome"] == outcome == shop.check(run), run["summary"]
+    assert outcome == "valid" or "could not be written again" in run["summary"]
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize(
+    ("workload", "mode", "seconds", "outcome"),
+    [
+        ("wr", "sealed", 1, "no liveness"),
+        ("wr", "sealed", 30, "no liveness"),  # the outage retires every old key
+        ("wr", "thawing", 1, "valid"),
+        ("append", "sealed", 1, "no liveness"),
+        ("append", "ok", 1, "valid"),
+    ],
+)
+def test_transactions_must_write_old_keys_again(shop, workload, mode, seconds, outcome):
+    nemesis, settings = f"kill:db[start=3 duration={seconds} times=1]", f'promises = ["{workload}"]'
+    options = "--rate=50", f"--time-limit={seconds + 5}"
+    run = shop.test(mode, nemesis, *options, settings=settings, actions=TRANSACTIONS)
     assert run["outcome"] == outcome == shop.check(run), run["summary"]
     assert outcome == "valid" or "could not be written again" in run["summary"]
