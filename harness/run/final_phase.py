@@ -12,7 +12,7 @@ from splitbrain.harness.judge.doubts import CLOCK_SKEW
 from splitbrain.harness.run.driver import PhaseDriver
 from splitbrain.harness.run.evidence import extend_default_deadline, measure_skew_seconds
 from splitbrain.harness.run.lateness import note_missed_default
-from splitbrain.harness.run.old_data import revisit_old_data
+from splitbrain.harness.run.old_data import accepts_some_writes, revisit_old_data
 from splitbrain.harness.run.slow_reads import GrowingTimeout
 from splitbrain.harness.run.watch import Recover, WaitsForQuiet, watch_service
 from splitbrain.harness.systems import MayRejectReadinessProbes, declared
@@ -85,7 +85,7 @@ async def run_final_phase(
     """
     driver.begin_phase("final")
     began_ns = driver.now()
-    if has_recovered and test.resumption is None:
+    if (has_recovered or accepts_some_writes(test, driver)) and test.resumption is None:
         await revisit_old_data(test, driver)
     running = {node for node in test.options.client_nodes if cluster.is_process_running(node)}
     if test.choose_extra_reads:

@@ -46,6 +46,13 @@ class RetiresKeys(Protocol):
     def build_write(self, key: int | str | None, value: int) -> Operation: ...
 
 
+def accepts_some_writes(test: Test, driver: PhaseDriver) -> bool:
+    """Return whether a system that has not recovered still writes. A control may excuse its errors."""
+    if test.nemesis.safety_only or driver.problems.has_kind("recovery"):
+        return False
+    return isinstance(test.workload, RetiresKeys) and bool(list_acknowledged_keys(driver.latest))
+
+
 async def revisit_old_data(test: Test, driver: PhaseDriver) -> None:
     """Read and update the kept value, and then write the keys that have had only errors since the heal."""
     workload = test.workload

@@ -161,3 +161,10 @@ def test_transactions_must_write_old_keys_again(shop, workload, mode, seconds, o
     run = shop.test(mode, nemesis, *options, settings=settings, actions=TRANSACTIONS)
     assert run["outcome"] == outcome == shop.check(run), run["summary"]
     assert outcome == "valid" or "could not be written again" in run["summary"]
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize(("mode", "outcome"), [("tight+half-sealed", "no liveness"), ("tight", "valid")])
+def test_a_rate_limiter_hides_no_unwritable_key(shop, mode, outcome):
+    run = shop.test(mode, "kill:db", "--rate=50", settings='promises = ["register"]', actions=STORE)
+    assert run["outcome"] == outcome, run["summary"]
