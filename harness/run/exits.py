@@ -43,6 +43,7 @@ from splitbrain.harness.worlds.services import RestartPolicy, SupervisingCluster
 
 _DEPENDENCY_START_SECONDS = 60.0
 """For how long a dependency that has no `ready` may stay too unready for its caller to start."""
+_IN_SET_UP = "while its dependencies were starting"
 
 
 class _Crash(NamedTuple):
@@ -189,7 +190,7 @@ class CrashTracker:
                     is_red = last.is_crash and self.third_party.isdisjoint(last.nodes or ())
                     crash = crash._replace(follows_crash=is_red)
                 elif starting.get(node) == at:
-                    crash = self._add_disturbance(crash, "while its dependencies were starting", 0.0, crashes)
+                    crash = self._add_disturbance(crash, _IN_SET_UP, 0.0, crashes)
             if judge_exit(crash.facts) is None:
                 disturbances.append(Disturbance("crash", at, at, frozenset({node}), is_crash=True))
             crashes.append(crash)
@@ -293,8 +294,13 @@ class CrashTracker:
                 crash_names |= {error.name, error.previous_name}  # only a crash's name has a handler's frame
             elif excuse.kind == "exemption" and excuse.rule != EARLY_START:
                 tolerated.setdefault(crash.exit.node, []).append(crash)
-        for crashes in tolerated.values():
-            _report_tolerated_exits(cluster, crashes, problems)
+        never_up = {
+            node
+            for (node, *_, rule), some in groups.items()
+            if not rule and some[0].facts.disturbance == _IN_SET_UP
+        }
+        for node in (node for node in tolerated if node not in never_up):
+            _report_tolerated_exits(cluster, tolerated[node], problems)
         for crashes in groups.values():
             _report_crash(cluster, crashes, problems)
         self._scanner.report_errors(cluster, problems, self._stops.list_errors(), crash_names)
@@ -353,6 +359,8 @@ def _advise_on_crash(cluster: Cluster, crash: _Crash) -> str:
         return f". It exited {facts.disturbance}; {remedy}" if is_explained(facts) else ""
     if not facts.at:  # the set-up has its own message, and a mistake in it is the likelier cause
         return ""
+    if facts.disturbance == _IN_SET_UP:
+        return ". It has kept exiting since its first start, so check its command and its settings"
     if is_routine(facts):
         return ". It did not recover despite its restart policy"
     if is_explained(facts):

@@ -190,3 +190,12 @@ def test_the_dependencies_of_compose_services():
     assert found["proxy"] == {"api-1", "api-2", "db", "cache"}
     assert found["db"] == {"cache", "mail"}
     assert found["mail"] == {"api-1", "api-2", "db", "cache", "proxy"}
+
+
+@pytest.mark.parametrize(("times", "is_up"), [(range(0, 26, 2), True), ([0, 1, 3], False)])
+def test_a_service_that_never_stays_up_is_not_told_to_wait_for_its_dependencies(judge, times, is_up):
+    results = judge(None, [*times], is_up=is_up, log="ERROR no such option.\n")
+    text = " ".join([*(one.message for one in results.problems), *results.untested])
+    assert results.outcome == "crashed"
+    assert "no such option. It has kept exiting since its first start" in text
+    assert "dependencies" not in text
