@@ -188,7 +188,7 @@ def _shows_first_write(test: Test, history: History, read: Op) -> bool:
         return True
     windows = list_windows(history, build_terms(test.promise, test.system, test.options))
     return all(
-        any(window.exemption and window.may_take(invoke, done) for window in windows)
+        any(one.exemption and one.exemption.permits_loss and one.may_take(invoke, done) for one in windows)
         for invoke, done in history.pairs()
         if done is not None and (done.type, done.f, done.key) == ("ok", "write", KEPT_KEY)
     )
