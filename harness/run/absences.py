@@ -193,19 +193,15 @@ async def inject_and_watch(
 
     The caller heals the fault.
     """
-
-    def is_stopped() -> bool:
-        return driver.problems.has_kind("interrupted") or driver.problems.is_fatal()
-
     left = await driver.run_generator(clients, deadline=fault.not_before_ns, await_clients=False)
-    if left is None or is_stopped():
+    if left is None or driver.problems.must_stop():
         return left
     invoked_ns = driver.now()
     await driver.run_generator(gen.nemesis(fault.build_start(test.nodes)), await_clients=False)
     within = checker.promise.within_seconds
     begin_ns, full_seconds = driver.now(), within + PROOF_SECONDS
     for seconds in _list_looks(full_seconds, compute_longest_absence_seconds(test), is_long=fault.is_long):
-        if left is None or is_stopped():
+        if left is None or driver.problems.must_stop():
             break
         left = await driver.run_generator(
             left, deadline=begin_ns + gen.nanoseconds(seconds), await_clients=False

@@ -25,7 +25,7 @@ _PROBE_SECONDS = 3.0
 
 async def find_unready_dependencies(test: Test, cluster: Cluster, problems: Problems) -> list[str]:
     """Return the unready third-party nodes, and after an outage also the other unready dependencies."""
-    if problems.is_fatal() or problems.has_kind("interrupted"):
+    if problems.must_stop():
         return []
     has_outage, system = problems.has_kind("recovery"), test.system
     seconds = _PROBE_SECONDS if has_outage else system.get_max_recovery_seconds(test.options)

@@ -105,7 +105,7 @@ class ExitWatch:
         )
 
     def _list_restless_nodes(self, *, has_load: bool) -> list[str]:
-        if self._driver.problems.is_fatal() or self._driver.problems.has_kind("interrupted"):
+        if self._driver.problems.must_stop():
             return []
         awaited = self._tracker.find_awaited_exits(self._cluster)
         return [node for node, last in awaited.items() if self._may_exit_again(node, last, has_load=has_load)]

@@ -264,7 +264,7 @@ class CrashTracker:
 
     def _has_come_back(self, cluster: Cluster, node: str, last: ExitRecord, problems: Problems) -> bool:
         """Return whether the node has recovered from its last exit, or the run ended before it had to."""
-        if problems.is_fatal() or problems.has_kind("interrupted"):
+        if problems.must_stop():
             return True
         is_failing = any(one.kind == "recovery" and one.node == node for one in problems)
         is_between_processes = last.period is not None and will_restart(cluster, node)

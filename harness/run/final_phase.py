@@ -121,7 +121,7 @@ async def _read_around_watch(
         is_settled = await _run_final_operations(
             test, driver, build_final_operations(test, running), has_settled
         )
-        return is_settled and not (driver.problems.is_fatal() or driver.problems.has_kind("interrupted"))
+        return is_settled and not driver.problems.must_stop()
 
     if not await read(may_settle=True):
         return

@@ -132,7 +132,7 @@ async def _retry(
     is_owed = is_owed and not test.nemesis.safety_only
     for number in itertools.count() if is_owed else range(_ROUNDS):
         await driver.idle_until(driver.now() + gen.nanoseconds(min(number, _ROUNDS) * _PAUSE_SECONDS))
-        if driver.problems.is_fatal() or driver.problems.has_kind("interrupted"):
+        if driver.problems.must_stop():
             break
         began_ns = driver.now()
         if successes := await attempt():

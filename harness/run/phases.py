@@ -227,9 +227,9 @@ class PhaseRunner:
             if not (kinds := self.injector.list_ineffective_fault_kinds()):
                 break
             for kind in kinds:
-                if clients is not None and not (problems.has_kind("interrupted") or problems.is_fatal()):
+                if clients is not None and not problems.must_stop():
                     clients = await self._inject_fallback_faults(clients, kind, attempt)
-        if clients is not None and not (problems.has_kind("interrupted") or problems.is_fatal()):
+        if clients is not None and not problems.must_stop():
             clients = await self._inject_long_fault(clients)
         may_recover = True
         if clients is not None and absences.compute_longest_absence_seconds(test):
@@ -319,7 +319,7 @@ class PhaseRunner:
                 deadline=gen.nanoseconds(test.time_limit),
                 await_clients=test.script is None,
             )
-        stopped = self.problems.has_kind("interrupted") or self.problems.is_fatal()
+        stopped = self.problems.must_stop()
         if left is not None and test.script is not None and not stopped:
             # A fault that began in time may have taken effect later, after waiting for a leader.
             await self.driver.run_generator(gen.nemesis(left), await_clients=not test.script.healed_ns)
@@ -365,12 +365,12 @@ class PhaseRunner:
             return clients
         self.driver.begin_phase("redraw")
         left = await self._observe_last_heal(clients)
-        if left is None or self.problems.has_kind("interrupted") or self.problems.is_fatal():
+        if left is None or self.problems.must_stop():
             return left
         clients = left
         try:
             await self.driver.run_generator(gen.nemesis(start), await_clients=False)
-            if self.problems.has_kind("interrupted") or self.problems.is_fatal():
+            if self.problems.must_stop():
                 return clients
             deadline = self.driver.now() + gen.nanoseconds(compute_long_fault_seconds(self.test, faults))
             return await self.driver.run_generator(clients, deadline=deadline, await_clients=False)

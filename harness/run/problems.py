@@ -161,6 +161,10 @@ class Problems:
     def has_kind(self, *kinds: ProblemKind) -> bool:
         return any(problem.kind in kinds for problem in self._problems)
 
+    def must_stop(self) -> bool:
+        """Return whether the run has a fatal problem, or was interrupted."""
+        return self.is_fatal() or self.has_kind("interrupted")
+
     def is_fatal(self) -> bool:
         """Return whether the run should stop: a violation was found, a fault injection failed, or the harness
         hit an error."""

@@ -64,18 +64,17 @@ async def watch_service(test: Test, workload: WaitsForQuiet, driver: PhaseDriver
         source = workload.build_further_operations(test, driver.recorder.read_history())
         return gen.clients(stagger_bursts(1 / rate, workload.get_burst_size(test), source))
 
-    def is_stopped() -> bool:
-        return driver.problems.is_fatal() or driver.problems.has_kind("interrupted")
-
     while driver.now() < end_ns:
         began_ns = driver.now()
         await driver.run_generator(build_clients(light_rate), deadline=end_ns, stop_when=_is_error)
-        if is_stopped() or not any(op.time >= began_ns and _is_error(op) for op in driver.latest):
+        if driver.problems.must_stop() or not any(
+            op.time >= began_ns and _is_error(op) for op in driver.latest
+        ):
             break
-        if (served_ns := await recover(build_clients(test.rate))) is None or is_stopped():
+        if (served_ns := await recover(build_clients(test.rate))) is None or driver.problems.must_stop():
             return False
         end_ns = min(max(end_ns, served_ns + length_ns), latest_ns)
-    return not is_stopped()
+    return not driver.problems.must_stop()
 
 
 def _is_error(completion: Op) -> bool:
