@@ -26,6 +26,8 @@ FINAL_TIMEOUT = 30.0
 _SKEW_SECONDS_MAX = 600.0
 _RATE_MIN = 5.0
 """A measured rate may be so low that the final reads would not end in time."""
+_PROMPT_SHARE = 0.1
+"""The part of a watch's length within which the reads before it settle if no work lags."""
 _TIMEOUT_FACTOR_MAX = 8
 """How many operation timeouts a final read of a system file may get in the end."""
 
@@ -110,7 +112,11 @@ async def run_final_phase(
 async def _read_around_watch(
     test: Test, workload: WaitsForQuiet, cluster: Cluster, driver: PhaseDriver, recover: Recover
 ) -> None:
-    """Make the final reads before and after a watch. Reads that do not settle take their whole time."""
+    """Make the final reads before and after a watch. Reads that do not settle take their whole time.
+
+    So do the reads after the watch if work has lagged before it. A worker may repeat a job only once it is
+    idle, which the watch prevents.
+    """
     read_history = driver.recorder.read_history
 
     async def read(*, may_settle: bool) -> bool:
@@ -123,13 +129,15 @@ async def _read_around_watch(
         )
         return is_settled and not driver.problems.must_stop()
 
+    began_ns = driver.now()
     if not await read(may_settle=True):
         return
+    is_prompt = driver.now() - began_ns < gen.nanoseconds(_PROMPT_SHARE * workload.get_watch_seconds(test))
     is_serving = await watch_service(test, workload, driver, recover)
     if driver.problems.is_fatal():
         return
     driver.begin_phase("final")  # a replay repeats the operations up to here
-    if await read(may_settle=is_serving):
+    if await read(may_settle=is_serving and is_prompt):
         await _run_final_operations(
             test, driver, gen.clients(workload.build_deciding_reads(test, read_history()))
         )
