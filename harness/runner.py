@@ -26,7 +26,7 @@ from splitbrain.harness.assembly import (
 from splitbrain.harness.history import History
 from splitbrain.harness.history.op import decode_lines
 from splitbrain.harness.run.checking import check_history_on_shared_machine
-from splitbrain.harness.run.control import append_control, find_control_seconds, run_control
+from splitbrain.harness.run.control import append_control, build_load, find_control_seconds
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.harms import add_harms
 from splitbrain.harness.run.loop import Inspect, Observer, run_synchronously
@@ -136,8 +136,7 @@ def run_and_check(run: Run, directory: Path | None, supervisor: Supervisor | Non
         if (seconds := find_control_seconds(checked.results)) and _can_have_control(run):
             if isinstance(run.world, ConfigurableWorld):
                 run.world.tell(f"Running {seconds} s without faults, to see whether the errors need a fault.")
-            control, seen = run_control(build_test(remove_faults(run.record, seconds)), run.world, seconds)
-            append_control(file, checked.history, control)
+            seen = _add_control(checked, file, seconds)
             stops = [one for one in seen if one.kind == "interrupted"]
             problems = [*compare_exits(problems, seen, seconds), *stops]
             checked = check()
@@ -149,6 +148,19 @@ def remove_faults(record: TestRecord, seconds: float) -> TestRecord:
     return structs.replace(
         record, nemesis="none", moment="", interval=None, fault_duration=None, time_limit=seconds
     )
+
+
+def _add_control(checked: CheckedRun, file: Path, seconds: int) -> list[Problem]:
+    """Send a run's load to a fresh cluster, add the result to the history's file, and return its problems."""
+    run = checked.run
+    load = build_load(build_test(remove_faults(run.record, seconds)))
+    with TemporaryDirectory(prefix="splitbrain-") as place:
+        try:
+            problems = [*run_synchronously(load, run.world, Path(place), PhaseRecorder())]
+        except asyncio.CancelledError:
+            problems = [Problem("interrupted", "stopped by Ctrl-C before its time was over", code="stopped")]
+        append_control(file, checked.history, Path(place, "history.jsonl"), seconds)
+    return problems
 
 
 def _can_have_control(run: Run) -> bool:

@@ -6,10 +6,8 @@ The result becomes the last event of the history, so that a later check reaches 
 
 from __future__ import annotations
 
-import asyncio
 from dataclasses import replace
 from pathlib import Path
-from tempfile import TemporaryDirectory
 
 import msgspec
 
@@ -17,15 +15,11 @@ from splitbrain.checkers.evidence.control import Control
 from splitbrain.harness.faults.operations import CONTROL
 from splitbrain.harness.history import NEMESIS, History, Op
 from splitbrain.harness.history.op import decode_lines
-from splitbrain.harness.run.loop import run_synchronously
 from splitbrain.harness.run.phases import pace_clients
 from splitbrain.harness.run.planned_exits import find_comparison_seconds
-from splitbrain.harness.run.problems import Problem
-from splitbrain.harness.run.progress import PhaseRecorder
 from splitbrain.harness.store import Results
 from splitbrain.harness.test import Script, Test
 from splitbrain.harness.verdict import CONTROL_SECONDS
-from splitbrain.harness.worlds import World
 
 _DECISIVE = ("interrupted", "store", "violation", "recovery")
 """After these problems, a control would not change the outcome."""
@@ -40,21 +34,15 @@ def find_control_seconds(results: Results) -> int:
     return max([find_comparison_seconds(results), *asked])
 
 
-def run_control(test: Test, world: World, seconds: int) -> tuple[Control, list[Problem]]:
-    """Send a test's load to a fresh cluster, and keep no files. Also return its problems."""
-    load = Script(pace_clients(test, test.workload.generator(test)), None, final=False)
-    with TemporaryDirectory(prefix="splitbrain-") as place:
-        try:
-            problems = run_synchronously(replace(test, script=load), world, Path(place), PhaseRecorder())
-        except asyncio.CancelledError:
-            problems = [Problem("interrupted", "stopped by Ctrl-C before its time was over", code="stopped")]
-        history = History(decode_lines(Path(place, "history.jsonl").read_bytes()))
-    control = Control.from_history(history, seconds) if len(history) else Control(0, [])
-    return control, [*problems]
+def build_load(test: Test) -> Test:
+    """Return the test without its recovery and its final reads."""
+    return replace(test, script=Script(pace_clients(test, test.workload.generator(test)), None, final=False))
 
 
-def append_control(file: Path, history: History, control: Control) -> None:
-    """Add the control to the file of a finished run's history."""
+def append_control(file: Path, history: History, control_file: Path, seconds: int) -> None:
+    """Add the summary of a control's history, which may be empty, to the file of a finished run's."""
+    seen = History(decode_lines(control_file.read_bytes()))
+    control = Control.from_history(seen, seconds) if len(seen) else Control(0, [])
     with file.open("ab") as lines:
         for index, value in enumerate((None, control), len(history)):
             event = Op(index, int(history.time[-1]), "info", NEMESIS, CONTROL, value=value)
