@@ -21,7 +21,7 @@ from splitbrain.harness.worlds.capabilities import DISK_JOURNAL
 from splitbrain.harness.worlds.disk import journal
 from splitbrain.harness.worlds.disk.journal import Kind
 from splitbrain.harness.worlds.netns.cluster import Netns
-from tests.harness.crash_images.test_real_journal import CHANGES
+from tests.harness.crash_images.random_changes import CHANGES
 from tests.support.privileges import require_fuse
 
 

@@ -10,33 +10,8 @@ from splitbrain.harness.worlds.capabilities import DISK_JOURNAL
 from splitbrain.harness.worlds.disk import journal
 from splitbrain.harness.worlds.disk.rebuild import RebuiltDisk
 from splitbrain.harness.worlds.netns.cluster import Netns
+from tests.harness.crash_images.random_changes import CHANGES
 from tests.support.privileges import require_fuse
-
-CHANGES = """
-import os, random, sys
-random.seed(sys.argv[1])
-os.chdir("data")
-path = lambda: "/".join(random.choices("abcd", k=random.choice((1, 2, 2))))
-files = [os.open("first", os.O_RDWR | os.O_CREAT)]
-file, size = lambda: random.choice(files), lambda: random.randrange(1, 9000)
-for _ in range(400):
-    try:
-        random.choice([
-            lambda: files.append(os.open(path(), os.O_RDWR | os.O_CREAT | random.choice((0, os.O_TRUNC)))),
-            lambda: os.pwrite(file(), random.randbytes(size()), size()),
-            lambda: os.ftruncate(file(), size()),
-            lambda: os.posix_fallocate(file(), size(), size()),
-            lambda: os.fsync(file()),
-            lambda: os.rename(path(), path()),
-            lambda: os.link(path(), path()),
-            lambda: os.symlink("nowhere/at/all", path()),
-            lambda: os.unlink(path()),
-            lambda: os.mkdir(path()),
-            lambda: os.rmdir(path()),
-        ])()
-    except OSError:
-        pass
-"""
 
 
 def test_the_journal_leads_to_the_real_directory_through_kills_and_power_cuts(tmp_path):

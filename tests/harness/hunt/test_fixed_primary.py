@@ -10,7 +10,7 @@ from splitbrain.harness.judge.cells import accept_missing_failover
 from splitbrain.harness.judge.hunts import judge_hunt
 from splitbrain.harness.judge.judgement import judge_run
 from splitbrain.harness.verdict import Verdict
-from tests.harness.run.test_absences import ANY_ONE, write_file
+from tests.harness.run.primary_store import ANY_ONE, write_file
 from tests.support.absences import NODES, build_history, down, lose
 from tests.support.commands import SPLITBRAIN, run
 from tests.support.hunt_records import build_hunt, build_trial

@@ -11,6 +11,7 @@ import pytest
 from splitbrain.harness.history import History
 from splitbrain.harness.judge.restarts import excuse_problem
 from splitbrain.harness.night.gate import Gate
+from splitbrain.harness.options import parse_run_options, resolve
 from splitbrain.harness.run.checking import check_history_and_decide_outcome
 from splitbrain.harness.run.exits import CrashTracker
 from splitbrain.harness.run.problems import Problems, to_problem_record
@@ -19,7 +20,6 @@ from splitbrain.harness.store.standings import KeptRecord
 from splitbrain.harness.systems.log_patterns import LogPatterns
 from splitbrain.harness.systems.patroni.adapter import Patroni
 from splitbrain.harness.worlds import Exit
-from tests.harness.night.test_gate import build_record
 from tests.support.commands import SPLITBRAIN, get_only_run, run, run_test
 
 SAMPLE = {path.stem: path.read_text() for path in Path(__file__).with_name("samples").iterdir()}
@@ -189,7 +189,7 @@ def test_a_crash_that_was_kept_under_a_line_of_its_start_still_matches(tmp_path)
     results, old = crash_after_start(tmp_path, SLF4J, SLF4J), "crash:exit status 1, Failed to load class"
     assert shows_symptom(results, old)
     assert not shows_symptom(results, "crash:exit status 1, disk full")
-    record = build_record("none")
+    record = resolve.build_test_record(parse_run_options(["--world=sim", "--seed=1"]), "set", "none")
     for key, status in ((old, "open"), ("crash:exit status 1, disk full", "new")):
         gate = Gate([KeptRecord(name="zk", system="zk", status="open", keys=(key,), needs=((),))])
         assert [one.status for one in gate.list_standings(record, History([]), results)] == [status]

@@ -1,7 +1,6 @@
 """The promise of availability: who makes it, which faults a run adds for it, and real runs."""
 
 import json
-import sys
 from dataclasses import replace
 
 import pytest
@@ -20,28 +19,14 @@ from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.described.file import InvalidSystemFile, read_description
 from splitbrain.harness.systems.described.roles import assign_roles
 from splitbrain.harness.worlds import SetupError
+from tests.harness.run.primary_store import ANY_ONE, write_file
 from tests.support.absences import NODES, build_history, down, lose
-from tests.support.commands import ROOT, SPLITBRAIN, get_only_run, run, run_test
+from tests.support.commands import SPLITBRAIN, get_only_run, run, run_test
 
-STORE = f"""
-command = "{sys.executable} -SE {ROOT}/tests/support/fixed_primary.py {{node}} {{data}}"
-nodes = 3
-port = 8080
-rate = 30
-promises = ["register"]
-http.read = {{ request = "GET /keys/{{key}}", missing = 404 }}
-http.write = {{ request = "PUT /keys/{{key}}", body = "{{value}}" }}
-"""
-ANY_ONE = 'available = { without = ["one"], within = "2s" }'
 FOLLOWERS = 'available = { without = ["n2", "n3"], within = "2s" }'
 LONG_KILL = ("--nemesis=kill:n2[start=1 duration=2],kill:n1[start=5 duration=20]", "--time-limit=27")
 SHORT_KILLS = ("--nemesis=kill", "--time-limit=3", "--seed=1")
 NIGHTLY = pytest.mark.nightly
-
-
-def write_file(directory, keys):
-    (directory / "store.toml").write_text(STORE + keys)
-    return str(directory / "store.toml")
 
 
 def build_test(*arguments):
