@@ -71,7 +71,7 @@ def judge_run(
         decision = decide(verdicts, [*problems, doubts.SATURATION], safety_only)
     # Findings come after the decision, because they are no evidence for a pass.
     decision.verdicts.extend(
-        [*restarts.report_early_starts(tolerated), *third_party.report_findings(problems)]
+        [*restarts.report_early_starts(tolerated, problems), *third_party.report_findings(problems)]
     )
     counts = _count_outcomes(history)
     advice = [] if crash else collect_sentences(verdicts, UNTESTED)  # no option makes an image's run longer

@@ -102,11 +102,18 @@ def excuse_problem(problem: ProblemRecord) -> Excuse | None:
     return next((one for one in excuses if one.kind == "doubt"), excuses[0])
 
 
-def report_early_starts(tolerated: Sequence[ProblemRecord]) -> list[Verdict]:
-    """Return the verdict with the findings of rule 5, if there are any."""
+def report_early_starts(
+    tolerated: Sequence[ProblemRecord], others: Sequence[ProblemRecord] = ()
+) -> list[Verdict]:
+    """Return the verdict with the findings of rule 5, if there are any.
+
+    An error with which the node has also crashed beside a ready dependency is no such finding.
+    """
     findings = {}
+    crashes = {(one.node, one.error and one.error.name) for one in others if one.kind == "crash"}
     for problem in tolerated:
-        if problem.excuse is not None and problem.excuse.rule == EARLY_START:
+        has_other_cause = (problem.node, problem.error and problem.error.name) in crashes
+        if problem.excuse is not None and problem.excuse.rule == EARLY_START and not has_other_cause:
             service, first = re.sub(r"-\d+$", "", problem.node or ""), problem.exits[0]
             title = f"{service} exits if it starts without {first.started_without}"
             cause = f": {problem.error.title}" if problem.error and problem.error.line else ""

@@ -6,7 +6,10 @@ from types import SimpleNamespace
 import pytest
 
 from splitbrain.harness.history import Op
+from splitbrain.harness.judge.restarts import judge_exit, report_early_starts
 from splitbrain.harness.run.exits import CrashTracker
+from splitbrain.harness.store.exits import ExitRecord
+from splitbrain.harness.store.records import ProblemRecord
 from splitbrain.harness.worlds import Exit
 from splitbrain.harness.worlds.services import RestartPolicy, Supervision
 from tests.support.commands import get_only_run, run_test
@@ -119,3 +122,11 @@ def explain(tmp_path):
 )
 def test_only_a_start_before_the_dependency_is_ready_explains_an_exit(explain, lives, more, excused):
     assert explain(lives, **more) == excused
+
+
+@pytest.mark.parametrize(("crashed", "is_finding"), [("api", False), ("worker", True)])
+def test_an_early_exit_is_no_finding_if_the_node_crashes_in_the_same_way(crashed, is_finding):
+    exits = (ExitRecord(at=1.0, started_without="db", has_come_back=True),)
+    early = ProblemRecord(kind="crash", message="", node="api", exits=exits, excuse=judge_exit(*exits))
+    crash = ProblemRecord(kind="crash", message="", node=crashed)
+    assert bool(report_early_starts([early], [crash])) == is_finding
