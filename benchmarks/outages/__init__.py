@@ -21,4 +21,14 @@ Rules
 
 Two bugs can have the same key, so rule 3 is weaker for a run with further faults. The report therefore names
 the faults of the simplest run.
+
+Defects of the fixed releases
+-----------------------------
+- kombu 5.4.2, after a power cut of Redis: Celery's worker notices the lost connection, but then waits in
+  `Channel.close` for the response to its `BRPOP`. That has the key of kombu's published bug, so only a kill
+  or a stop counts for that bug. This rule was added after the measured hunt.
+- BullMQ 1.40.0, after a power cut of Redis: the worker stops, as in `bullmq-half-open`.
+- All three releases of BullMQ, after `readdress`: the API's requests hang, because the application sets no
+  timeout for its commands.
+- A crash image can keep Redis or PostgreSQL from starting, as in docs/found/redis-log-zeros.md.
 """
