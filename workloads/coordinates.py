@@ -18,7 +18,9 @@ from splitbrain.harness.worlds import Cluster, SetupError
 
 SETTLED = 40.0
 """The seconds after the start of the run, and after a fault, before estimates are checked."""
-_WATCHED, _WATCHED_AFTER_DELAY = 5.0, 45.0
+_SETTLED_AFTER_DELAY = 40.0
+"""The most seconds that a long delay adds to that."""
+_WATCHED = 5.0
 """For how many seconds estimates are then checked."""
 MEDIAN = 0.25
 """The bound on the median relative error of the estimates."""
@@ -47,9 +49,7 @@ class CoordinatesWorkload(Workload):
         return Operation("coordinates")
 
     def get_seconds_to_run_after_heal(self, test: Test) -> float:
-        # Vivaldi forgets a long delay slowly, so its first estimates after `SETTLED` must not decide alone.
-        may_delay = any(get_fault_kind(kind).degrades_links for kind in test.nemesis.kinds)
-        return SETTLED + (_WATCHED_AFTER_DELAY if may_delay else _WATCHED)
+        return SETTLED + _get_seconds_after_delay(test) + _WATCHED
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         if test.options.wan_latency < LATENCY_MIN:
@@ -72,7 +72,16 @@ class CoordinatesWorkload(Workload):
         return [OperationsRecover(["coordinates"], on_every_node=False)]
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        return Coordinates(MEDIAN, settle=SETTLED), Stats(), Performance()
+        extra = _get_seconds_after_delay(test)
+        accuracy = Coordinates(
+            MEDIAN, settle=SETTLED, settle_after_delay=extra, watch=_WATCHED if extra else None
+        )
+        return accuracy, Stats(), Performance()
+
+
+def _get_seconds_after_delay(test: Test) -> float:
+    may_delay = any(get_fault_kind(kind).degrades_links for kind in test.nemesis.kinds)
+    return _SETTLED_AFTER_DELAY if may_delay else 0.0
 
 
 class CoordinatesClient:

@@ -29,7 +29,7 @@ import numpy as np
 
 from splitbrain.checkers._common.quantiles import compute_quantiles
 from splitbrain.checkers._common.time_bounds import NEEDS_RUNNING_NODES, build_lateness_excuse_details
-from splitbrain.harness.faults.timeline import list_cluster_fault_states
+from splitbrain.harness.faults.timeline import faults, list_cluster_fault_states
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Evidence, Verdict
 
@@ -52,6 +52,12 @@ class Coordinates:
     """The seconds after a heal during which samples are ignored."""
     formula: str = ""
     """An explanation of how the bounds were derived, for the summary."""
+    settle_after_delay: float = 0.0
+    """The most seconds that are added to `settle` after degraded links: as many as they were degraded for.
+    Coordinates that have learned a delay for long also take longer to unlearn it."""
+    watch: float | None = None
+    """If given, only this many seconds are judged after each heal, so that later samples cannot outweigh
+    a late convergence."""
 
     @property
     def name(self) -> str:
@@ -59,11 +65,7 @@ class Coordinates:
 
     def check(self, history: History) -> Verdict:
         pairs = list(_read_estimates(history))
-        calm = [
-            (one.begin_ns + (int(self.settle * 1e9) if one.begin_ns else 0), one.end_ns)
-            for one in list_cluster_fault_states(history)
-            if one.is_fault_free
-        ]
+        calm = list(self._iter_judged_periods(history))
         judged = [
             one for one in pairs if any(begin <= one.begin_ns and one.end_ns <= end for begin, end in calm)
         ]
@@ -110,10 +112,26 @@ class Coordinates:
             },
         )
 
+    def _iter_judged_periods(self, history: History) -> Iterator[tuple[float, float]]:
+        """Yield the beginning and the end of each period whose samples count, in nanoseconds."""
+        states = list_cluster_fault_states(history)
+        delays = [fault for fault in faults(history) if fault.kind_definition.degrades_links]
+        for calm in (state for state in states if state.is_fault_free):
+            if not calm.begin_ns:
+                yield 0, calm.end_ns
+                continue
+            begin_ns, watch_ns = calm.begin_ns + self.settle * 1e9, (self.watch or 0) * 1e9
+            delayed_ns = sum(one.end_ns - one.begin_ns for one in delays if one.end_ns <= calm.begin_ns)
+            spare_ns = max(0, states[-1].end_ns - begin_ns - watch_ns)  # a run may not have waited longer
+            begin_ns += min(delayed_ns, self.settle_after_delay * 1e9, spare_ns)
+            yield begin_ns, min(calm.end_ns, begin_ns + watch_ns) if watch_ns else calm.end_ns
+
     def _describe_bound(self) -> str:
         bounds = [f"median {self.median:g}"] if self.median is not None else []
         bounds += [f"p95 {self.p95:g}"] if self.p95 is not None else []
         text = f"bounds: {', '.join(bounds) or 'none'}, {self.settle:g} s after faults"
+        if self.settle_after_delay:
+            text += f", and up to {self.settle_after_delay:g} s more after delays"
         return f"{text} ({self.formula})" if self.formula else text
 
 

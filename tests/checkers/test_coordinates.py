@@ -51,6 +51,33 @@ def test_a_few_pairs_may_be_off(recorded: Recorded) -> None:
     assert Coordinates(0.2, 0.5).check(recorded(*rows)).valid == "valid"
 
 
+@pytest.mark.parametrize(
+    ("kind", "seconds", "last", "valid"),
+    [
+        ("network", 10, 60, "valid"),
+        ("network", 1, 60, "invalid"),
+        ("partition", 10, 60, "invalid"),
+        ("network", 10, 28, "invalid"),  # the run did not wait for the longer bound
+    ],
+)
+def test_only_a_long_delay_excuses_a_late_convergence(recorded, kind, seconds, last, valid):
+    fault = [
+        (20 - seconds, NEMESIS, "info", f"start-{kind}"),
+        (
+            20 - seconds,
+            NEMESIS,
+            "info",
+            f"start-{kind}",
+            {"cut" if kind == "partition" else "links": [["n1", "n2"]]},
+        ),
+        (20, NEMESIS, "info", f"stop-{kind}"),
+        (20, NEMESIS, "info", f"stop-{kind}", {"cut": []} if kind == "partition" else {}),
+    ]
+    samples = [row for at in range(21, last) for row in believed(at, 0.03 if at < 30 else 0.01, 0.01)]
+    checker = Coordinates(0.2, settle=5.0, settle_after_delay=6.0, watch=2.0)
+    assert checker.check(recorded(*fault, *samples)).valid == valid
+
+
 def test_estimates_soon_after_a_fault_do_not_count(recorded: Recorded) -> None:
     cut: list[Row] = [
         (1, NEMESIS, "info", "start-partition"),

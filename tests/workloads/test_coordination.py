@@ -3,6 +3,7 @@ catches."""
 
 from __future__ import annotations
 
+import asyncio
 from typing import Any
 
 import pytest
@@ -20,6 +21,7 @@ from splitbrain.impl.features.catalog import members
 from splitbrain.impl.features.events import EventBuffer
 from splitbrain.impl.gossip import Member
 from splitbrain.impl.state import Store
+from splitbrain.workloads.coordinates import CoordinatesClient
 
 
 def run(workload: str, time_limit: float, nodes: int = 3, seed: int = 1, **plan: Any) -> SimulatedRun:
@@ -56,7 +58,22 @@ def test_coordinates_are_checked_for_longer_after_a_delay(bug: str) -> None:
     outcome = run("coordinates", 20.0, 4, nemesis="network:latency[start=1 duration=19 times=1]", **plan)
     [verdict] = [one for one in outcome.results.verdicts if one.checker == "coordinates"]
     assert verdict.valid == ("invalid" if bug else "valid"), verdict.summary
-    assert verdict.details["estimates"] > 100
+    assert outcome.history.ops[-1].time > 100e9
+
+
+@pytest.mark.nightly
+def test_a_short_delay_does_not_excuse_a_late_convergence(monkeypatch: pytest.MonkeyPatch) -> None:
+    invoke = CoordinatesClient.invoke
+
+    async def overestimate_until_78_seconds(self, operation):
+        pairs = await invoke(self, operation)
+        factor = 3 if asyncio.get_running_loop().time() < 78 else 1
+        return {node: {**pair, "estimate": factor * pair["estimate"]} for node, pair in pairs.items()}
+
+    monkeypatch.setattr(CoordinatesClient, "invoke", overestimate_until_78_seconds)
+    plan = {"datacenters": 2, "servers": 2, "wan_latency": 20.0, "rate": 2.0}
+    outcome = run("coordinates", 20.0, 4, nemesis="network:latency[start=19 duration=1 times=1]", **plan)
+    assert outcome.failure == "invalid: coordinates"
 
 
 def end_sessions_early(monkeypatch: pytest.MonkeyPatch) -> None:
