@@ -4,13 +4,14 @@ Verifies
 --------
 - Freshness Is Truthful: a query's reply has the time since the server last heard a leader, says whether it
   knows the leader of its term, and has no index that it has yet to apply. A server that has never heard a
-  leader answers no query.
+  leader answers no query. A non-voter, which cannot campaign, still forgets a silent leader.
 - Headers Are Truthful: an HTTP request's query has the consistency and datacenter that the client asked for,
   and the response's headers have the index and freshness of its reply.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from contextvars import ContextVar
 from typing import Any
 
@@ -19,7 +20,7 @@ from splitbrain.impl.raft import AppendEntries, InstallSnapshot, Message, Role
 from splitbrain.impl.requests import DEFAULT, Options, Reply
 from splitbrain.impl.server.driver import Driver
 from splitbrain.impl.simulation.shell.hooks import Observation, observe, observe_async, wrap_async
-from splitbrain.impl.simulation.shell.subject import Subject
+from splitbrain.impl.simulation.shell.subject import Obligation, Subject
 from splitbrain.impl.state import Query
 
 _REPLIES: ContextVar[list[tuple[Options, Reply[Any]]]] = ContextVar("replies")
@@ -39,6 +40,7 @@ class FreshnessObserver:
         observe(driver.core, "receive", self._observe_message)
         driver.observers.leadership.append(self._record_role)
         observe_async(subject.agent._router._queries, "execute", self._observe_query)
+        subject.obligations.append(self._list_obligations)
 
     def _observe_message(self, message: Message, now_ns: int) -> Observation:
         yield  # raises for a message that is not meant for this server
@@ -48,6 +50,14 @@ class FreshnessObserver:
     def _record_role(self) -> None:
         if self._was_leader != (self._driver.core.role is Role.LEADER):
             self._was_leader, self._contact_ns = not self._was_leader, self._subject.now_ns()
+
+    def _list_obligations(self) -> Iterator[Obligation]:
+        core = self._driver.core
+        is_following = core.role is Role.FOLLOWER and core.leader is not None
+        if is_following and not core._is_voter and not self._subject.disk_calls:
+            seconds = 2 * self._subject.agent.config.raft_multiplier + 1.5
+            text = "still names a leader that it does not hear"
+            yield Obligation("Freshness Is Truthful", text, seconds, self._contact_ns)
 
     def _observe_query(self, query: object, options: Options) -> Observation:
         reply = yield

@@ -94,6 +94,7 @@ SCENARIOS = {
         change("replace", "n2"),
         Fault(2.5, "start-partition", {"cut": [["n1", "n2"], ["n2", "n1"], ["n2", "n3"], ["n3", "n2"]]}),
         reads="stale",
+        seconds=8.0,
     ),
     "client": build(Fault(0.5, "start-kill", {"nodes": ["n1", "n2"]}), nodes=4, servers=3),
     "no local leader": build(
@@ -449,6 +450,13 @@ CASES = [
         "server.queries:QueryExecutor._make_reply",
         "leader is not None",
         "leader is not None and self._driver.core._is_voter",
+    ),
+    (
+        "Freshness Is Truthful",
+        "non-voter",
+        "raft:Raft.tick",
+        "self.leader = None",
+        "self._election_deadline_ns = now_ns + 10**9",
     ),
     (
         "Headers Are Truthful",
