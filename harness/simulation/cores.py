@@ -58,5 +58,6 @@ def simulate_core(workload: str, batch: int, bug: str) -> CoreFailure | None:
         raise RuntimeError(f"{shlex.join(arguments)} exited with {done.returncode}: {done.stderr[-500:]}")
     failure = msgspec.json.decode(done.stdout, type=CoreFailure)
     command = shlex.join(build_core_command(workload, failure.seed, 1, bug))
-    failure.message = f"{failure.message.splitlines()[0]}; replay it with {command}"
+    first_line = failure.message.partition("\n")[0] or failure.rule  # a bare `assert` has no message
+    failure.message = f"{first_line}; replay it with {command}"
     return failure
