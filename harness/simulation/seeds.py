@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 import traceback
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from contextlib import nullcontext, suppress
 from random import Random
 from typing import NamedTuple
@@ -137,19 +137,23 @@ class SweepPlan(BaseSpec, frozen=True, kw_only=True):
 
     def _simulate_and_count(self, workload: str, seed: int) -> tuple[SimulatedRun, dict[str, int]]:
         record = self.build_test_record(workload, seed)
-        played, counts = simulate_seed(record), {}
-        if record.nemesis != self.nemesis:
-            counts = {"named plan": 1}
-            if _has_tested_nothing(played):
-                record = self._build_record_with_own_nemesis(workload, seed)
-                played, counts = simulate_seed(record), {"named plan that tested nothing": 1}
-        if self.retries_longer and _has_tested_nothing(played):
-            record = msgspec.structs.replace(record, time_limit=4 * record.time_limit)
-            played, counts = simulate_seed(record), {"short run that tested nothing": 1}
-            if _has_tested_nothing(played) and not (record.interval or record.plan.interval):
-                record = msgspec.structs.replace(record, interval=record.time_limit / 4)
-                played, counts = simulate_seed(record), {"dense run that tested nothing": 1}
+        played, counts = simulate_seed(record), {"named plan": 1} if record.nemesis != self.nemesis else {}
+        for replaced, fallback in self._iter_fallbacks(workload, record):
+            if not _has_tested_nothing(played):
+                break
+            played, counts = simulate_seed(fallback), {f"{replaced} that tested nothing": 1}
         return played, counts
+
+    def _iter_fallbacks(self, workload: str, record: TestRecord) -> Iterator[tuple[str, TestRecord]]:
+        """Yield the runs that may replace a seed's run in turn, each with a name for the one before it."""
+        if record.nemesis != self.nemesis:
+            record = self._build_record_with_own_nemesis(workload, record.seed)
+            yield "named plan", record
+        if self.retries_longer:
+            longer = msgspec.structs.replace(record, time_limit=4 * record.time_limit)
+            yield "short run", longer
+            if not (record.interval or record.plan.interval):
+                yield "dense run", msgspec.structs.replace(longer, interval=record.time_limit)
 
     def _draw_faults(self, record: TestRecord) -> TestRecord:
         """Return `record` with a drawn plan, unless the options or the workload need another timing."""
