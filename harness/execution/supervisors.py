@@ -12,7 +12,6 @@ from typing import NamedTuple, TextIO
 
 from splitbrain.harness.execution.inspection import pause_for_cluster_inspection
 from splitbrain.harness.execution.recheck import suggest_trust_flag
-from splitbrain.harness.execution.warmup import CheckerWarmUpProcess, hold_compilation_lock_if_needed
 from splitbrain.harness.history import History
 from splitbrain.harness.kernels.dispatch import extend_interpreter_budget
 from splitbrain.harness.run.compilation_progress import show_compilation_progress
@@ -125,6 +124,8 @@ class TestSupervisor(TerminalSupervisor):
 
     @contextmanager
     def watch_run(self, run: Run, directory: Path) -> Iterator[Watchers]:
+        from splitbrain.harness.execution.warmup import CheckerWarmUpProcess  # it loads Numba
+
         delay = _WARM_UP_DELAY_SECONDS if get_world_traits(run.record.world).has_processes else 0.0
         with closing(CheckerWarmUpProcess([run.record.workload, *self.soon], delay)) as warm_up:
             with super().watch_run(run, directory) as watchers:
@@ -143,5 +144,7 @@ class TrialSupervisor(TerminalSupervisor):
 
     @contextmanager
     def watch_checkers(self, run: Run) -> Iterator[None]:
+        from splitbrain.harness.execution.warmup import hold_compilation_lock_if_needed
+
         with super().watch_checkers(run), hold_compilation_lock_if_needed(run.record.workload):
             yield
