@@ -15,6 +15,7 @@ Rules
 6. If the pool gives up a worker that has stalled, its run is `unknown`, and the night goes on.
 7. The rows of the simulated order take turns until the budget ends. They have a pool of their own beside the
    other entries, which mostly wait. With `--jobs` or on Dask, all entries share one pool and its limit.
+   Each row's first seed then follows the claims, and later turns alternate with the other entries.
 
 `harness.campaigns.hunt.scheduler` adds what a hunt needs.
 """
@@ -59,7 +60,7 @@ _FREE_DISK_BYTES = 64 << 20
 STOP_SECONDS = 15.0
 """How long the trials of a stopped hunt get to recover and be checked. Then a second interrupt ends them."""
 _SHARED_TURN_SEEDS = 8
-"""The seeds of a row's turn in the other entries' pool, where each job starts a process."""
+"""The seeds of a row's later turns in the other entries' pool, where each job starts a process."""
 _SAVE_SPACING = 100
 """The time between two saves of a hunt's record, in units of the processor time that the last one took."""
 
@@ -110,6 +111,7 @@ class Scheduler:
         """How many runs each entry had before the night was resumed."""
         self._workers: dict[int, Worker[EntryRecord]] = {}
         """The running workers, by the number of their entry."""
+        self._has_started_row_last = False
         self._spent_before = self.record.spent_seconds
         self._began = time.monotonic()
         self._poll_seconds: float | None = None
@@ -207,6 +209,7 @@ class Scheduler:
                     "another run"
                 )
             state_before, entry.state = entry.state, "running"
+            self._has_started_row_last = bool(entry.stride)
             self._save_after_entry_change(entry)
             output, job = self._writer.folder / "output" / f"{number}.txt", self._build_job(number, workers)
             try:
@@ -230,7 +233,7 @@ class Scheduler:
             seconds=self.compute_remaining_seconds(),
             options=demand.options,
             workers=workers,
-            turn_seeds=_SHARED_TURN_SEEDS if self._row_pool is self._machines else 1,
+            turn_seeds=_SHARED_TURN_SEEDS if self._row_pool is self._machines and entry.tried else 1,
             has_fixed_jobs=True,  # the other entries would take a saturated machine for a system's failure
             image_turns=turns and turns.read_changes(self._root),
             shared_counts=getattr(self._machines, "shared_counts", None),
@@ -267,12 +270,14 @@ class Scheduler:
         possible = [one for one in fitting if self._get_pool(one) is pool and one not in self._workers]
         simulated = {get_world_traits(entry.world).is_simulated for entry in self.list_running_entries()}
 
-        def compute_priority(entry_index: int) -> tuple[bool, bool, bool, float]:
+        def compute_priority(entry_index: int) -> tuple[bool, bool, bool, bool, float]:
             entry = self.record.entries[entry_index]
             is_like_running = get_world_traits(entry.world).is_simulated in simulated
+            is_like_last = bool(entry.stride) == self._has_started_row_last
             if entry.stride:
-                return True, True, is_like_running, entry.tried * entry.stride
-            return not is_claim_test(entry), entry.priority != FAILED_FOR_REAL, is_like_running, 0.0
+                return True, entry.tried > 0, is_like_running, is_like_last, entry.tried * entry.stride
+            is_urgent = entry.priority == FAILED_FOR_REAL
+            return not is_claim_test(entry), not is_urgent, is_like_running, is_like_last, 0.0
 
         return min(possible, key=compute_priority, default=None)
 

@@ -7,7 +7,7 @@ Rules
 2. Every row gets a seed before any gets a second. After that, the rows share the time by their
    `sweep_weight` (stride scheduling).
 3. A seed's cost is a constant and not measured, so every machine has the same order.
-4. Each row has its own range of seeds, because equal seeds would draw equal settings and faults.
+4. A hash of the row chooses its range of seeds, because equal seeds would draw equal settings and faults.
 """
 
 from __future__ import annotations

@@ -52,11 +52,13 @@ class InProcess:
 
     def __init__(self, perform=lambda job: job.run(lambda entry: None)):
         self._perform = perform
+        self.turn_seeds = []
 
     def get_concurrency_limit(self):
         return 1
 
     def start_worker(self, job, output):
+        self.turn_seeds.append(job.turn_seeds)
         self._perform(replace(job, turn_seeds=1))
         reading, writing = os.pipe()
         os.close(writing)
@@ -136,6 +138,40 @@ def test_the_scheduler_deals_the_same_order(rows):
     expected = [(few[number].workload, seed) for number, seed in deal_seeds(few)]
     run_night(few, InProcess(take_turn))
     assert dealt == expected
+
+
+def test_in_a_shared_pool_first_seeds_follow_the_claims_and_later_turns_alternate(rows):
+    started = []
+
+    def perform(job):
+        entry = job.entry
+        started.append(entry.workload if entry.stride else entry.nemesis)
+        entry.tried += 1
+        entry.state = "planned" if entry.stride and sweeps.has_seeds_left(entry) else "done"
+
+    claim = replace(next(filter(claims.CLAIMS[0].test.is_run_by, rows)), stride=0.0)
+    others = [replace(claim, nemesis=name) for name in ("pause", "clock", "power")]
+    few = [replace(row, seeds=2) for row in rows if row.seeds > 1 and row.workload in ("set", "wr")]
+    run_night([claim, *others, *few], pool := InProcess(perform))
+    assert started == [claim.nemesis, "set", "wr", "pause", "set", "clock", "wr", "power"]
+    assert (pool.turn_seeds[1:3], pool.turn_seeds[4]) == ([1, 1], 8)
+
+
+def test_the_summary_names_the_workloads_that_the_budget_left_without_a_seed(rows):
+    [seeded, late] = (row for row in rows if row.seeds > 1 and row.workload in ("set", "wr"))
+    record = build_night([replace(seeded, tried=2), replace(late, reason_code=night.OUT_OF_TIME)])
+    assert [*describe_seed_counts(record)] == [
+        "Simulated seeds: set 2.",
+        "Not simulated within the budget: wr.",
+    ]
+
+
+def test_a_core_that_fails_without_a_message_still_names_its_seed(monkeypatch):
+    output = json.dumps({"seed": 7, "rule": "AssertionError", "message": ""})
+    monkeypatch.setattr(subprocess, "run", lambda *_, **__: SimpleNamespace(returncode=1, stdout=output))
+    result = seeds.run_seed(seeds.SweepPlan(workloads=("raft-core",)), "raft-core", 0)
+    assert (result.outcome, result.shown) == ("invalid", "invalid: AssertionError")
+    assert result.summary.endswith("impl.bugs.search raft 7")
 
 
 def test_a_failure_ends_only_its_row_and_is_stored(monkeypatch):
