@@ -8,7 +8,8 @@ from this repository's history, and runs its own benchmarks with this environmen
 
 `porcupine` and `files` need Go. `consul` needs `wrk` and a Consul binary. `files-large` writes 6 GB, and
 `files-fresh`, `files-transactions` and `sweep` always compare with version 0.2.0. `sweep` has one round,
-which takes up to two hours. Run it on an idle machine.
+which takes up to two hours. `replay` has one round too, and compares with version 0.6.0. Run it on an idle
+machine.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from benchmarks.targets import files, peers, releases, sweeps
+from benchmarks.targets import files, peers, releases, replays, sweeps
 from benchmarks.targets.comparison import Comparison, MeasurementFailed, Setup, export_commit
 
 GROUPS: dict[str, Callable[[Setup], Iterator[Comparison]]] = {
@@ -31,6 +32,7 @@ GROUPS: dict[str, Callable[[Setup], Iterator[Comparison]]] = {
     "files-large": files.compare_sizes,
     "simulator": releases.compare_simulator,
     "sweep": sweeps.compare_sweeps,
+    "replay": replays.compare_replays,
     "run-loop": releases.compare_run_loop,
     "rw-register": releases.compare_register_analysis,
     "porcupine": peers.compare_with_porcupine,
