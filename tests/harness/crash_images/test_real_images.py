@@ -70,6 +70,7 @@ def test_an_exit_is_found_named_and_replayed(tmp_path):
     assert "did not return" in splitbrain(tmp_path, "replay", "--trust", "--budget=1s", agent, file).stdout
 
 
+@pytest.mark.alone  # its budget for images is in seconds, and must reach both bugs
 def test_one_trial_reports_two_bugs_with_the_same_symptom(tmp_path):
     require_fuse()
     options = [f"--system={HERE}/server.toml", "--time-limit=3", "--setting=MODE=careless", "--trials=1"]
