@@ -139,12 +139,13 @@ class InvariantWorkload(Workload):
         return _build_submissions(_get_invariant(test), (last // GROUP_SIZE + 1) * GROUP_SIZE)
 
     def build_deciding_reads(self, test: Test, history: History) -> Source:
+        """Return a round of checks for each node. The last one decides, if no result has changed."""
         invariant, checks = _get_invariant(test), _build_round(test)
         limit_ns = gen.nanoseconds(_compute_settling_seconds(invariant))
-        deciding = [replace(one, value={**one.value, "is_deciding": True}) for one in checks]
+        nodes = min(len(test.options.client_nodes), test.concurrency)
         return gen.then(
             gen.sleep(min(invariant.within_seconds / _ROUNDS, _CONFIRMATION_SECONDS_MAX)),
-            _CheckGenerator(invariant, checks, test.concurrency, limit_ns, (), Run(history).polls, deciding),
+            _CheckGenerator(invariant, checks, test.concurrency, limit_ns, (), Run(history).polls, nodes),
         )
 
     def build_observations(self, test: Test) -> Source:
@@ -319,8 +320,8 @@ class _CheckGenerator(msgspec.Struct, frozen=True):
     steps: Sequence[Operation]
     """The operations that come first, one at a time."""
     polls: Polls = Polls()
-    first_round: Sequence[Operation] = ()
-    """What replaces `checks` in the first round."""
+    confirming_rounds: int = 0
+    """How many rounds, made without a pause, make `polls` final by repeating it. A change sets this to 0."""
     count: int = 0
     began_ns: int = 0
     next_ns: int = 0
@@ -339,9 +340,10 @@ class _CheckGenerator(msgspec.Struct, frozen=True):
         if self.pending is not None or not context.free & context.get_thread_bit(thread):
             return PENDING
         process = context.processes[thread]
-        checks = self.first_round if self.count < len(self.first_round) else self.checks
-        step = self.steps[0] if self.steps else checks[self.count % len(names)]
-        operation = Operation(step.f, step.value, step.key, process, max(context.time, self.next_ns))
+        step = self.steps[0] if self.steps else self.checks[self.count % len(names)]
+        is_deciding = turn + 1 == self.confirming_rounds
+        value = {**step.value, "is_deciding": True} if is_deciding else step.value
+        operation = Operation(step.f, value, step.key, process, max(context.time, self.next_ns))
         if self.steps:
             return operation, replace(self, steps=self.steps[1:])
         return operation, replace(self, count=self.count + 1, began_ns=self.began_ns or context.time)
@@ -357,8 +359,11 @@ class _CheckGenerator(msgspec.Struct, frozen=True):
             if event.f == STOP_LOAD and not (event.type == "ok" and event.value):  # it has not stopped yet
                 steps = [Operation(STOP_LOAD)]
             return replace(self, polls=polls, pending=None, steps=steps)
-        rest = 0.0 if self.count % len(self.checks) else self.invariant.within_seconds / _ROUNDS
-        return replace(self, polls=polls, pending=None, next_ns=event.time + gen.nanoseconds(rest))
+        confirming = self.confirming_rounds if polls.changed_ns == self.polls.changed_ns else 0
+        rounds, checks = divmod(self.count, len(self.checks))
+        rest = 0.0 if checks or rounds < confirming else self.invariant.within_seconds / _ROUNDS
+        next_ns = event.time + gen.nanoseconds(rest)
+        return replace(self, polls=polls, pending=None, next_ns=next_ns, confirming_rounds=confirming)
 
 
 def _is_about_trickle(row: str) -> bool:

@@ -130,12 +130,20 @@ ROWS = (
         for name in ("register", "set", "counter", "session", "lifecycle")
     ),
     # Applications
-    Row("invariant", daily="wipe h-refuse f-noread twice backlog one-client", nightly="late-twice endless"),
+    Row(
+        "invariant",
+        daily="wipe h-refuse f-noread f-stuck twice backlog one-client",
+        nightly="late-twice endless",
+    ),
     Row("invariant", "", {"expect": "at-least-once"}, daily="f-drop", nightly="backlog endless lag"),
     Row("invariant", "", {"expect": "at-most-once"}, daily="f-drop late-twice endless", nightly="backlog"),
     Row("invariant", "", {"expect": "nothing"}, daily="late-twice", nightly="twice backlog"),
     Row(
-        "invariant", "", {"expect": "growth"}, daily="drop f-drop empty twice backlog", nightly="endless lag"
+        "invariant",
+        "",
+        {"expect": "growth"},
+        daily="drop f-drop empty islands twice backlog",
+        nightly="endless lag",
     ),
     Row("invariant", "", {"expect": "unproven"}, daily="drop", nightly="twice", without=" ".join(AWKWARD)),
     # Coordination
