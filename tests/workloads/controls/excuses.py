@@ -33,7 +33,7 @@ _EXCUSES = (
         "The promise permits any loss, and the summary counts it.",
     ),
     Excuse(
-        "invariant:expect=at-most-once invariant:expect=growth",
+        "invariant:expect=at-most-once",
         "wipe",
         "valid",
         "The checks permit any loss.",
@@ -70,9 +70,6 @@ _EXCUSES = (
     ),
     Excuse("events", "one-client", "unknown", "One client cannot see what reaches the other nodes."),
     Excuse("kafka", "low-rate", "unknown", "The run ends before a client has an offset to commit."),
-    Excuse(
-        "cross-dc", "low-rate", "unknown", "One datacenter is sent no write after the heal.", note="--rate"
-    ),
     Excuse("permissions", "low-rate", "unknown", "The run ends before an access is granted.", note="--rate"),
 )
 EXCUSES = {cell: excuse for excuse in _EXCUSES for cell in excuse.list_cells()}
