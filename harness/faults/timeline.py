@@ -466,9 +466,11 @@ def find_last_heal_time_ns(history: History) -> int | None:
     known = trace.states
     if not (trace.is_complete and known[-1].is_fault_free):
         return None
+    # A whole fault can lie between two fault-free states, while another operation is under way.
+    hidden_ns = max((one.begin_ns for one in trace.transient if not one.is_fault_free), default=0)
     heal = known[-1].begin_ns
     for condition in reversed(known):
-        if not condition.is_fault_free:
+        if not condition.is_fault_free or condition.begin_ns < hidden_ns:
             break
         heal = condition.begin_ns
     return heal

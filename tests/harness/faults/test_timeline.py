@@ -113,6 +113,18 @@ def test_who_died_in_a_trap_while_it_was_paused_is_not_paused_when_it_is_started
     assert find_last_heal_time_ns(trapped) == 8
 
 
+def test_a_fault_within_another_operation_moves_the_last_heal():
+    slow, done = (10, "stop-partition", None), (20, "stop-partition", {"cut": []})
+    kill = (
+        (12, "start-kill", "one"),
+        (13, "start-kill", {"nodes": ["n1"]}),
+        (14, "stop-kill", None),
+        (15, "stop-kill", {"nodes": ["n1"]}),
+    )
+    assert find_last_heal_time_ns(history(slow, *kill, done)) == 20
+    assert find_last_heal_time_ns(history(slow, done)) == 0
+
+
 def test_while_packets_are_lost_nobody_knows_who_hears_whom() -> None:
     lossy = history((1, "start-network", {"links": "all", "lost": 0.5}), (2, "start-network", {"links": []}))
     assert not list_cluster_fault_states(lossy)[-1].is_fault_free
