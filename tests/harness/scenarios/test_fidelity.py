@@ -24,7 +24,7 @@ def assert_repeats(run):
     [
         record("events", 91036, nodes=5, servers=3, nemesis="all", time_limit=10.0),
         record("register", 3, nodes=3, servers=3, nemesis="kill,network", moment="election", time_limit=6.0),
-        record("set", 1, nodes=3, servers=3, nemesis="maintenance,kill", moment="log:reload", time_limit=6.0),
+        record("set", 2, nodes=3, servers=3, nemesis="maintenance,kill", moment="log:reload", time_limit=6.0),
         record("watch", 4, nodes=2, servers=1, nemesis="swarm", concurrency=4),
     ],
     ids=lambda run: f"{run.workload} {run.nemesis}",
