@@ -11,6 +11,7 @@ from splitbrain.harness.scenarios.replay import replay
 from splitbrain.harness.scenarios.scenario import Fault, Scenario, compute_failure_signature, read, simulate
 from splitbrain.harness.scenarios.script import Invocation
 from splitbrain.harness.systems import Reads
+from tests.support.privileges import require_fuse
 
 SCENARIOS = sorted((Path(__file__).parent / "real").glob("*.json"))
 """Of mutants in tests/support/mutants/catalogue.py. Since they were shrunk, a hand has let chance decide
@@ -37,6 +38,8 @@ def test_a_scenario_fails_in_the_simulator_by_its_bug_alone(path: Path) -> None:
 @pytest.mark.parametrize("path", SCENARIOS, ids=lambda path: path.stem)
 def test_it_fails_on_the_kernel_for_the_same_reason(path: Path, tmp_path: Path) -> None:
     scenario = read(path)
+    if any(fault.kind == "power" for fault in scenario.faults):
+        require_fuse()
     assert failure_on_the_kernel(scenario, tmp_path) == scenario.failure
     assert failure_on_the_kernel(without_bug(scenario), tmp_path) is None
 
