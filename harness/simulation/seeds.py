@@ -230,6 +230,8 @@ def _has_tested_nothing(played: SimulatedRun) -> bool:
     results = played.results
     doubts = {one.checker for one in results.verdicts if one.valid == "unknown"}
     doubts |= {one.kind for one in results.problems}
+    if any(one.code == "final-operations-failed" for one in results.problems):
+        return False  # a node did not answer after the heal, which another run must not hide
     return results.outcome == "unknown" and bool(doubts) and doubts <= _LACKS_OF_EVIDENCE
 
 

@@ -211,15 +211,22 @@ def test_a_failure_of_a_core_makes_the_night_red_and_its_command_repeats_it(caps
     assert (again.returncode, json.loads(again.stdout)["rule"]) == (1, rule)
 
 
-@pytest.mark.parametrize(("problem", "limits"), [("no-success", [1, 4, 4]), ("harness", [1])])
-def test_only_a_seed_that_tested_nothing_runs_again_for_longer(problem, limits, monkeypatch):
+@pytest.mark.parametrize(
+    ("problem", "code", "limits"),
+    [
+        ("no-success", "never-succeeded", [1, 4, 4]),
+        ("no-success", "final-operations-failed", [1]),
+        ("harness", "", [1]),
+    ],
+)
+def test_only_a_seed_that_tested_nothing_runs_again_for_longer(problem, code, limits, monkeypatch):
     seen = []
 
     def simulate_in_vain(record):
         played = simulate_seed(record)
         seen.append(record.time_limit)
         played.results.outcome = "unknown"
-        played.results.problems = [store.ProblemRecord(kind=problem, message="")]
+        played.results.problems = [store.ProblemRecord(kind=problem, code=code, message="")]
         return played
 
     monkeypatch.setattr(seeds, "simulate_seed", simulate_in_vain)
