@@ -48,9 +48,9 @@ def test_a_stuck_worker_fails_and_is_replayed_and_kept(tmp_path, worker, kind):
     found = get_only_run(run_jobs(tmp_path, worker, kind))
     assert found["outcome"] == "invalid", found["summary"]
     replayed = run([*SPLITBRAIN, "replay", "--trust", f"{found['path']}/scenario.json"], tmp_path)
-    assert replayed.returncode == 1 and "missing IDs" in replayed.stdout
+    assert replayed.returncode == 1 and "acknowledged IDs" in replayed.stdout
     kept = run([*SPLITBRAIN, "keep", found["path"], "--trust", "--json", "--reason=x", "--runs=1"], tmp_path)
-    assert json.loads(kept.stdout)["needs"] == [[f"{kind}@broker"]], kept.stderr
+    assert json.loads(kept.stdout)["kept"]["needs"] == [[f"{kind}@broker"]], kept.stderr
     assert run_jobs(tmp_path, worker, kind)["exit_code"] == 0
 
 
