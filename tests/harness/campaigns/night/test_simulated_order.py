@@ -307,5 +307,5 @@ def test_jobs_limits_the_rows_and_the_other_entries_together():
 
     record = build_night(entries)
     [*Scheduler(night.create_night(Path("store"), record), Path("store"), CountingPool(1)).run_entries()]
-    assert running == [1, 1]
+    assert running == [1, 1, 1]  # the row's first seed is a job of its own
     assert [entry.outcome for entry in record.entries] == ["valid", "valid"]
