@@ -4,6 +4,7 @@ doc/protocol.md)."""
 from __future__ import annotations
 
 import re
+import zlib
 from typing import Any
 
 import msgspec
@@ -15,7 +16,8 @@ from splitbrain.harness.systems.maelstrom.hub import RelayHub
 from splitbrain.harness.systems.maelstrom.relay import summarize_body
 from splitbrain.harness.systems.maelstrom.services import DefiniteErrorCode
 
-_UNNUMBERED = 1_000_000
+_NAMED_KEYS = range(10**9, 2 * 10**9)
+"""The integers for keys with a longer name. They lie above all counted keys, and fit into 32 bits."""
 
 
 class MaelstromClient(metaclass=KeepsOldNames):
@@ -152,7 +154,8 @@ class _DefiniteError(Refused):
 def _parse_key_number(key: str) -> int:
     """Convert a key such as "r7" to 7, because Maelstrom's programs expect integer keys.
 
-    A key without a number, which only the readiness probe uses, becomes a fixed integer.
+    Any other key is hashed, so that "kept0" differs from "r0", and "kept" from "probe".
     """
-    digits = re.search(r"\d+$", key)
-    return int(digits[0]) if digits else _UNNUMBERED
+    if counted := re.fullmatch(r"[a-z]?(\d+)", key):
+        return int(counted[1])
+    return _NAMED_KEYS[zlib.crc32(key.encode()) % len(_NAMED_KEYS)]

@@ -166,6 +166,18 @@ def test_topologies_are_maelstroms(topology: str, neighbours: str) -> None:
     assert " ".join(map("".join, found.values())) == neighbours
 
 
+def test_different_keys_are_sent_as_different_integers() -> None:
+    ask = AsyncMock(return_value={"type": "write_ok"})
+    hub: Any = SimpleNamespace(send_request=ask, clients=iter(["c1"]))
+    client = MaelstromClient(hub, "n1")
+    keys = ["r0", "r12", "kept", "probe", *(f"kept{number}" for number in range(100))]
+    for key in keys:
+        asyncio.run(client.write(key, 1))
+    sent = [call.args[2]["key"] for call in ask.call_args_list]
+    assert sent[:2] == [0, 12]
+    assert len(set(sent)) == len(keys) and max(sent) < 2**31
+
+
 def test_null_is_no_id() -> None:
     ask = AsyncMock(return_value={"type": "generate_ok", "id": None})
     hub: Any = SimpleNamespace(send_request=ask, clients=iter(["c1"]), fail_all_requests=SetupError)
