@@ -143,9 +143,14 @@ def iter_stretches(attempts: Attempts, standard: recovery.Standard, bounds: Boun
 
 
 def _find_relapses(attempts: Attempts) -> set[int]:
-    """Return the positions of the errors that follow an answer to the same operation on the same node."""
+    """Return the positions of the errors that follow an answer to the same operation on the same node.
+
+    A timeout does not count if that answer took longer. Probes get more time, so the node may be unchanged.
+    """
     streams = attempts.operation.astype(np.int64) * len(attempts.nodes) + attempts.node
     order = np.argsort(streams, kind="stable")
     is_error = attempts.result[order] == ERROR
     is_relapse = is_error[1:] & ~is_error[:-1] & (np.diff(streams[order]) == 0)
+    is_quicker = np.diff((attempts.ended_ns - attempts.began_ns)[order]) < 0
+    is_relapse &= ~(is_quicker & attempts.has_code(ErrorCode.TIMEOUT)[order][1:])
     return set(order[1:][is_relapse].tolist())

@@ -22,7 +22,10 @@ OUTCOMES = {
     "m": ("fail", ErrorCode.MISMATCH),
     "c": ("fail", ErrorCode.CONFLICT),
     "?": ("info", ErrorCode.UNFAMILIAR_RESPONSE),
+    "t": ("info", ErrorCode.TIMEOUT),
+    "s": ("ok", None),  # an answer that needed a longer timeout
 }
+SECONDS = {"t": 0.02, "s": 0.03}
 NEARLY_DEAD = "o" + "x" * 99
 
 
@@ -38,6 +41,10 @@ def change(before, after, **fields):
     return send(before, 0, FAULT, **fields) + send(after, HEAL, END, **fields)
 
 
+def change_three_nodes(after):
+    return [call for node in ("n1", "n2", "n3") for call in change("o", after, node=node)]
+
+
 def build(calls, fault="pause"):
     steps = [(FAULT, f"start-{fault}"), (HEAL, f"stop-{fault}")] * 2 if fault else []
     events = [
@@ -47,7 +54,8 @@ def build(calls, fault="pause"):
         outcome, code = OUTCOMES[letter]
         call = {"type": "invoke", "process": process, "key": process, "value": process} | fields
         result = {"value": "declined"} if letter == "d" else {}
-        events += [(at, call), (at + 0.001, call | {"type": outcome, "code": code, "error": code} | result)]
+        end = at + SECONDS.get(letter, 0.001)
+        events += [(at, call), (end, call | {"type": outcome, "code": code, "error": code} | result)]
     events.sort(key=lambda event: event[0])
     return History(Op(index, round(at * 1e9), **fields) for index, (at, fields) in enumerate(events))
 
@@ -84,6 +92,9 @@ CASES = {
     "sells one item out with the fault": ("valid", change("o", "c", key="item")),
     "sells out": ("valid", change("o" * 50 + "c" * 50, "c")),
     "one node fails most": ("invalid", change("o", "o") + change("o", NEARLY_DEAD, node="n2")),
+    "needs a longer timeout": ("valid", change_three_nodes("t" * 20 + "s" + "t" * 178 + "s")),
+    "needs a longer timeout, and then hangs": ("invalid", change_three_nodes("t" * 20 + "s" + "t" * 179)),
+    "hangs between quick answers": ("invalid", change_three_nodes("t" * 20 + "o" + "t" * 178 + "o")),
     "has a new primary": ("valid", change("o", "x") + change("x", "o", node="n2", rate=4)),
     "the new primary fails most": ("invalid", change("o", "x") + change("x", NEARLY_DEAD, node="n2")),
 }
