@@ -44,6 +44,8 @@ _EXCUSE_REASONS = {
 
 PRECAUTIONS = ("speed", "clock", "switch")
 """The problems that count only in a run that has missed a time bound."""
+ENDED_BY_RESTART = "ended-by-restart"
+"""The code of another such problem: all errors ended when the client program was restarted."""
 
 OVERLOADED = "overloaded"
 """The status of a problem if the system still did not serve, and the processors were saturated."""
@@ -88,6 +90,10 @@ class TimingSensitiveChecker:
             return verdict
         excuses = [*verdict.details.get(EXCUSED_BY, ()), "speed"]
         return msgspec.structs.replace(verdict, details={**verdict.details, EXCUSED_BY: excuses})
+
+
+def is_precaution(problem: ProblemRecord) -> bool:
+    return problem.kind in PRECAUTIONS or problem.code == ENDED_BY_RESTART
 
 
 def has_missed_time_bound(verdicts: Sequence[Verdict], problems: Sequence[ProblemRecord]) -> bool:

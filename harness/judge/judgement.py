@@ -187,9 +187,9 @@ def _is_unsurvived(problem: ProblemRecord) -> bool:
 def _drop_unneeded_precautions(
     verdicts: Sequence[Verdict], problems: Sequence[ProblemRecord], safety_only: bool
 ) -> Sequence[ProblemRecord]:
-    """Return the problems, without `doubts.PRECAUTIONS` unless a missed time bound has cost the pass."""
-    precautions = {one.kind: one for one in reversed(problems) if one.kind in doubts.PRECAUTIONS}
-    others = [problem for problem in problems if problem.kind not in precautions]
+    """Return the problems, without the precautions unless a missed time bound has cost the pass."""
+    precautions = {one.kind: one for one in reversed(problems) if doubts.is_precaution(one)}
+    others = [problem for problem in problems if not doubts.is_precaution(problem)]
     is_late = doubts.has_missed_time_bound(verdicts, others)
     if precautions and is_late and decide(verdicts, others, safety_only).outcome not in KEPT:
         return [*precautions.values(), *others]

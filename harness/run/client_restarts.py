@@ -11,6 +11,7 @@ Rules
    fails too, the system may be ending its sessions, so a further restart cannot earn a pass. The recovery
    gives each new process enough operations to show that.
 4. A program that the workload does not use cannot explain its errors, and is left running.
+5. If a restart ended all errors, a missed time bound is in doubt.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from collections import Counter
 from splitbrain.harness import generator as gen
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.history import Op
+from splitbrain.harness.judge.doubts import ENDED_BY_RESTART
 from splitbrain.harness.run.driver import PhaseDriver
 from splitbrain.harness.systems.described.system import DescribedSystem
 from splitbrain.harness.systems.support import client_program
@@ -122,6 +124,9 @@ class ClientRestarts:
             else "The new process failed too."
         )
         self._driver.problems.add("untested", message, code="client-restarted")
+        if has_served and self.last_error_ns <= self._times_ns[-1]:
+            why = f"The errors ended when the client program was restarted at {times}, so look for them there"
+            self._driver.problems.add("client", why, code=ENDED_BY_RESTART)
 
     def close(self) -> None:
         if self._task is not None:

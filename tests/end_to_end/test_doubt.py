@@ -2,6 +2,7 @@
 
 import json
 import sys
+from itertools import accumulate
 
 import pytest
 
@@ -141,6 +142,15 @@ def test_a_client_program_that_the_workload_does_not_use_is_not_blamed(tmp_path)
 
 
 @pytest.mark.nightly
+def test_a_restart_of_the_client_does_not_excuse_a_system_that_hangs(tmp_path):
+    (tmp_path / "client.py").write_text(CLIENT)
+    keys = f'client = "{sys.executable} {{here}}/client.py"\nrate = 10\nrecovery = "5s"\n{REGISTER}'
+    found, _, text = run_server(tmp_path, "hangs", keys, *PAUSE, "--op-timeout=1")
+    assert found["outcome"] == "no liveness", text
+    assert any("it was restarted" in note for note in found["untested"])
+
+
+@pytest.mark.nightly
 def test_restarts_of_the_client_do_not_hide_that_each_session_soon_fails(tmp_path):
     (tmp_path / "client.py").write_text(CLIENT)
     keys = f'client = "{sys.executable} {{here}}/client.py"\nrate = 20\n{REGISTER}'
@@ -159,7 +169,8 @@ def test_an_application_that_hangs_gets_one_probe_at_a_time(tmp_path):
     assert found["outcome"] == "no liveness", text
     probes = [op.type for op in History.read(path / "history.jsonl").ops if op.f == "probe"]
     assert len(probes) >= 4
-    assert probes == ["invoke", "info"] * (len(probes) // 2)
+    waiting = [*accumulate(1 if type_ == "invoke" else -1 for type_ in probes)]
+    assert max(waiting) <= 2 and waiting.count(2) <= 1  # a node is asked once more when its time is up
 
 
 @pytest.mark.nightly

@@ -1,4 +1,5 @@
 import asyncio
+import json
 import os
 import shlex
 import shutil
@@ -151,9 +152,12 @@ def test_a_client_that_breaks_during_the_run_is_not_blamed_on_the_system(tmp_pat
     with (tmp_path / "client.js").open("a") as file:
         file.write("process.stdin.on('data', (text) => { while (`${text}`.includes('\"id\": 100,')); });")
     replace_in(tmp_path / "store.toml", "nodes = 3", 'nodes = 3\nrecovery = "1s"')
-    found = get_only_run(run_test(tmp_path, "--system=store.toml", "--time-limit=3", "--op-timeout=1"))
-    assert found["outcome"] == "unknown"
-    assert "has not answered a ping" in found["summary"]
+    # Without a rate, the measurement of the store's capacity would send that request before the run.
+    options = "--system=store.toml", "--time-limit=3", "--op-timeout=1", "--rate=50"
+    found = get_only_run(run_test(tmp_path, *options))
+    assert found["outcome"] == "unknown", found["summary"]
+    problems = json.loads((tmp_path / found["path"] / "verdicts.json").read_text())["problems"]
+    assert [one["code"] for one in problems] == ["ended-by-restart"]
 
 
 @pytest.mark.parametrize(
