@@ -163,8 +163,9 @@ def test_a_scenario_cannot_name_a_node_outside_the_store(capsys):
 
 @pytest.mark.nightly
 def test_an_image_replays_through_the_link_that_the_replay_moves(real_processes):
-    Path("store/old/run").mkdir(parents=True)
-    Path("store/latest").symlink_to("old/run")
-    shutil.copy(SAMPLES / "crash.image", "store/latest")
+    shutil.copy(SAMPLES / "crash.image", ".")
+    assert main(["replay", "--trust", "crash.image"]) == 4
+    first = Path("store/latest").resolve()
     assert main(["replay", "--trust", "store/latest/crash.image"]) == 4
+    assert Path("store/latest").resolve() != first
     assert Path("store/latest/report.html").exists() and Path("store/latest/crash.image").exists()

@@ -193,4 +193,4 @@ def test_a_stub_is_hit_only_if_the_user_names_it(tmp_path, nemesis, is_hit):
     faults = list_injected_faults(History.read(tmp_path / found["path"] / "history.jsonl"))
     assert faults
     assert any("stub" in str(fault.value) for fault in faults) == is_hit
-    assert ("does not cover for stub" in found["summary"]) == is_hit
+    assert ("Nothing is promised of stub" in found["summary"]) == is_hit
