@@ -201,8 +201,8 @@ def test_a_slow_worker_is_measured_despite_a_backlog_and_gets_a_longer_run(tmp_p
 @pytest.mark.nightly
 def test_values_that_turn_into_a_word_do_not_pass(tmp_path):
     found, _, text = run_server(tmp_path, "damages", f"rate = 30\n{REGISTER}{TABLE}", *PAUSE)
-    assert found["outcome"] == "unknown", text
-    assert "may have returned damaged data" in found["summary"]
+    assert found["outcome"] == "no liveness", text  # half of the reads are never served again
+    assert any("may have returned damaged data" in note for note in found["untested"])
 
 
 @pytest.mark.nightly
