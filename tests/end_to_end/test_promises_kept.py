@@ -13,6 +13,7 @@ import pytest
 
 from splitbrain.checkers.locks import Locks
 from splitbrain.harness.history import History
+from tests.support.privileges import require_fuse
 
 NIGHTLY = pytest.mark.nightly
 
@@ -82,6 +83,7 @@ def test_etcd_keeps_its_promises_under(nemesis: str, suite: Callable[..., Any]) 
 @pytest.mark.usefixtures("etcd")
 @pytest.mark.parametrize("system", ["proconsul", "etcd"])
 def test_a_store_on_full_disks_refuses_and_comes_back(system: str, suite: Callable[..., Any]) -> None:
+    require_fuse()
     run = suite(f"--system={system}", "--nemesis=broken-disk:all", "--workload=set", "--time-limit=15")
     assert run.exit_code == 0, run.output
     history = History.read(run.store / "set-broken-disk-all" / "latest" / "history.jsonl")
