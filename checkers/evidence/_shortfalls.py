@@ -145,12 +145,15 @@ def iter_stretches(attempts: Attempts, standard: recovery.Standard, bounds: Boun
 def _find_relapses(attempts: Attempts) -> set[int]:
     """Return the positions of the errors that follow an answer to the same operation on the same node.
 
-    A timeout does not count if that answer took longer. Probes get more time, so the node may be unchanged.
+    The first timeout after a slower answer does not count. That answer may be a probe's, which gets more
+    time, and each node is probed only until it answers.
     """
     streams = attempts.operation.astype(np.int64) * len(attempts.nodes) + attempts.node
     order = np.argsort(streams, kind="stable")
     is_error = attempts.result[order] == ERROR
     is_relapse = is_error[1:] & ~is_error[:-1] & (np.diff(streams[order]) == 0)
     is_quicker = np.diff((attempts.ended_ns - attempts.began_ns)[order]) < 0
-    is_relapse &= ~(is_quicker & attempts.has_code(ErrorCode.TIMEOUT)[order][1:])
+    timeouts = np.flatnonzero(is_relapse & is_quicker & attempts.has_code(ErrorCode.TIMEOUT)[order][1:])
+    _, firsts = np.unique(streams[order][1:][timeouts], return_index=True)
+    is_relapse[timeouts[firsts]] = False
     return set(order[1:][is_relapse].tolist())

@@ -95,6 +95,8 @@ CASES = {
     "needs a longer timeout": ("valid", change_three_nodes("t" * 20 + "s" + "t" * 178 + "s")),
     "needs a longer timeout, and then hangs": ("invalid", change_three_nodes("t" * 20 + "s" + "t" * 179)),
     "hangs between quick answers": ("invalid", change_three_nodes("t" * 20 + "o" + "t" * 178 + "o")),
+    "hangs after each slow answer": ("invalid", change_three_nodes("st")),
+    "hangs after a slow answer in 5": ("invalid", change_three_nodes("ooost")),
     "has a new primary": ("valid", change("o", "x") + change("x", "o", node="n2", rate=4)),
     "the new primary fails most": ("invalid", change("o", "x") + change("x", NEARLY_DEAD, node="n2")),
 }
