@@ -14,7 +14,7 @@ from splitbrain.harness.cli import BROKEN_INPUT, USAGE_ERROR, main
 from splitbrain.harness.crash_images import image
 from splitbrain.harness.worlds.disk import journal
 from splitbrain.harness.worlds.disk.journal import Kind, Record
-from tests.compat.conftest import unpack_programs
+from tests.support.releases import unpack_programs
 
 SAMPLES = ROOT / "tests/harness/store/releases/3d3b6103/scenarios"
 FIRST_LINE, _, BODY = gzip.decompress((SAMPLES / "crash.image").read_bytes()).partition(b"\n")
@@ -25,7 +25,7 @@ FILE, DIRECTORY, LINK = stat.S_IFREG | 0o644, stat.S_IFDIR | 0o755, stat.S_IFLNK
 
 @pytest.fixture(autouse=True)
 def _work_beside_the_system(tmp_path, monkeypatch):
-    unpack_programs("3d3b6103.txt", tmp_path)
+    unpack_programs("3d3b6103", tmp_path)
     monkeypatch.chdir(tmp_path)
 
 

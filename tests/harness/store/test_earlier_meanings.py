@@ -1,0 +1,80 @@
+"""What earlier releases stored keeps its meaning under today's keys and judge."""
+
+import json
+import shutil
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from splitbrain import History
+from splitbrain.harness import assembly, registry, store
+from splitbrain.harness.campaigns.shrinking.script_extraction import find_first_anomaly_window
+from splitbrain.harness.cli import main
+from splitbrain.harness.scenarios.scenario import Fault, Scenario
+from splitbrain.harness.simulation.sweep import SweepPlan
+from splitbrain.harness.store import signatures
+from splitbrain.harness.store.former_names import add_former_names, translate_name
+from tests.support.releases import RELEASES
+
+RUNS = RELEASES / "3d3b6103/stores/programs"
+LOSS, ALLOWED_LOSS = "invariant-kill/20261231T232525", "invariant-kill/20261231T232919"
+NAME = "The check “kept” failed: missing IDs"
+
+
+@pytest.fixture
+def copy_run(tmp_path):
+    return lambda name: Path(shutil.copytree(RUNS / name, tmp_path / name))
+
+
+def test_a_signature_has_the_english_names(copy_run):
+    results = store.read_results(run := copy_run(LOSS))
+    assert signatures.format_label(results) == "invalid: invariant"
+    assert signatures.list_failure_signatures(results) == [NAME]
+    assert signatures.shows_symptom(store.read_results(RUNS / ALLOWED_LOSS), f"{NAME} (allowed)")
+    assert find_first_anomaly_window(History.read(run / "history.jsonl"), results, NAME)
+
+
+def test_a_known_symptom_has_its_key_and_its_name():
+    for name in NAME, "Leader Completeness", "A node crashed: panic":
+        assert add_former_names([translate_name(name)]) == {translate_name(name), name}
+
+
+@pytest.mark.parametrize(("version", "failure", "count"), [(7, None, 0), (7, "crashed", 1), (8, None, 1)])
+def test_the_faults_of_an_old_pass_need_not_fire(version, failure, count):
+    faults = [Fault(0.5, "start-kill", {"nodes": ["n1"]})]
+    scenario = Scenario(version=version, failure=failure, workload="register", time_limit=1, faults=faults)
+    assert len(scenario.build_test().nemesis.asked) == count
+
+
+@pytest.mark.parametrize(
+    ("version", "bounds", "outcome"),
+    [(3, 0.8, "valid"), (4, 0.8, "valid"), (5, 0.8, "unknown"), (3, 3, "no liveness")],
+)
+def test_a_pass_that_ended_at_one_success_stays_unless_it_was_wrong(copy_run, version, bounds, outcome):
+    run = copy_run("register-overlap/20261231T231604")
+    store.write_results(run, replace(store.read_results(run), format=version))
+    events = [*map(json.loads, (run / "history.jsonl").read_text().splitlines())]
+    step_ns = round(bounds * store.read_test_record(run).said.recovery_bound * 1e9 / 200)
+    for number in range(1, 101):
+        write = {"process": 999, "f": "write", "key": "last", "value": number, "node": "n1"}
+        end = {"type": "fail", "code": "refused", "error": "busy"} if number % 20 else {"type": "ok"}
+        for fields in {"type": "invoke"}, end:
+            events.append({"index": len(events), "time": events[-1]["time"] + step_ns, **write, **fields})
+    (run / "history.jsonl").write_text("".join(json.dumps(one) + "\n" for one in events))
+    assert main(["check", str(run)]) == store.EXIT_CODES[outcome]
+
+
+def test_a_stored_pass_of_0_3_0_stays_one_with_a_note(tmp_path, capsys):
+    run = Path(shutil.copytree(RELEASES / "1ef762c/unproven-run", tmp_path / "a/b"))
+    assert main(["check", str(run)]) == 0
+    assert "No check shows that order had an effect" in " ".join(capsys.readouterr().out.split())
+
+
+def test_a_run_of_format_3_takes_the_need_for_messages_from_its_adapter():
+    record = SweepPlan(workloads=("echo",), system="maelstrom", nemesis="none").build_test_record("echo", 1)
+    record = assembly.add_metadata_to_record(
+        record, assembly.build_test(record), registry.create_world("sim")
+    )
+    record.said.works_without_messages = None
+    assert assembly.build_test_for_recheck(record, untrusted=True).system.works_without_messages
