@@ -400,17 +400,6 @@ def _is_scripted(item: pytest.Item) -> bool:
     return has_short_name or "splitbrain_cluster" in names
 
 
-def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> bool | None:
-    """Run a scripted test, which may get a second try, unless a plugin that reruns tests wants to."""
-    is_rerun = item.get_closest_marker("flaky") or item.config.getoption("reruns", None)
-    if is_rerun or not _is_scripted(item):
-        return None
-    from splitbrain.harness.suite.scripted_tries import ScriptedTestTries
-
-    ScriptedTestTries(item, nextitem).run()
-    return True
-
-
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, Any]:
     """End a scripted test's run as part of the test, so that its checkers can fail the test."""

@@ -10,6 +10,7 @@ import asyncio
 from collections.abc import Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -34,6 +35,7 @@ from splitbrain.harness.run.planned_exits import compare_exits
 from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.run.progress import PhaseRecorder
 from splitbrain.harness.run.recorder import UnwritableHistory
+from splitbrain.harness.run.share_hint import find_share_hint
 from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.store.chosen_load import adopt_chosen_load
 from splitbrain.harness.test import OnlineChecker, Test
@@ -140,7 +142,16 @@ def run_and_check(run: Run, directory: Path | None, supervisor: Supervisor | Non
             stops = [one for one in seen if one.kind == "interrupted"]
             problems = [*compare_exits(problems, seen, seconds), *stops]
             checked = check()
+        checked.results.hint = _find_hint(checked)
     return checked
+
+
+def _find_hint(checked: CheckedRun) -> str:
+    run = checked.run
+    if run.test.resumption is not None:  # its history began in another run
+        return ""
+    checkers = partial(build_in_process_checkers, run.test)
+    return find_share_hint(run.record, run.world, checked.history, checked.results, checkers)
 
 
 def remove_faults(record: TestRecord, seconds: float) -> TestRecord:

@@ -22,7 +22,6 @@ LAYERS = {
         execution simulation
         crash_images
         scenarios
-        second_try.py
         options runner.py
         assembly.py results.py
         report run trust

@@ -417,7 +417,7 @@ def _run_replay(options: argparse.Namespace) -> int:
     index.update_or_print_error(directory.parents[1], sys.stderr)
     for note in notes:
         print_line(f"note: {note}")
-    print_line(f"{results.outcome}: {results.summary}")
+    print_line(f"{results.outcome}: {results.summary_with_hint}")
     story = read_terminal_lines(directory, TERMINAL_LINES_MAX - 1) if results.outcome in FAILED else []
     for line in (
         *(story or read_service_lines(directory, results)),

@@ -163,7 +163,6 @@ def _run_survey_row(row: SurveyRow, runs: int, root: Path) -> None:
     from splitbrain.harness.campaigns import index
     from splitbrain.harness.execution import Destination, MissingDependency, TestSupervisor, run_in_store
     from splitbrain.harness.runner import Run
-    from splitbrain.harness.second_try import SecondTry
 
     for seed in range(1, runs + 1):
         words = [f"--system={row.system}", *shlex.split(row.known.run), f"--seed={seed}", f"--store={root}"]
@@ -172,8 +171,7 @@ def _run_survey_row(row: SurveyRow, runs: int, root: Path) -> None:
             validate.validate_options(options)
             record = resolve.build_test_record(options, options.workload or "", options.nemesis)
             run = Run(record, assembly.build_test(record), resolve.build_world(options))
-            destination = Destination(root, second_try=SecondTry())
-            directory, results = run_in_store(run, destination, TestSupervisor(sys.stdout))
+            directory, results = run_in_store(run, Destination(root), TestSupervisor(sys.stdout))
         except (MissingDependency, run_options.WrongOption) as missing:
             row.missing = " ".join(str(missing).splitlines())
             return

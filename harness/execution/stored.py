@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from functools import partial
 from pathlib import Path
 from typing import TextIO
 
@@ -27,7 +26,6 @@ from splitbrain.harness.history import History
 from splitbrain.harness.results import write_results_and_report
 from splitbrain.harness.run.checking import needs_rerun_at_normal_speed
 from splitbrain.harness.runner import CheckedRun, Run, run_and_check, write_record
-from splitbrain.harness.second_try import SecondTry, adopt_share, run_with_second_try
 from splitbrain.harness.store import Results
 from splitbrain.harness.store.run_directory import CRASH_IMAGE
 from splitbrain.harness.worlds import SetupError
@@ -46,8 +44,6 @@ class Destination:
     """Called with the run's directory. Its result replaces the record's command."""
     review: Callable[[History, Results], bool] = lambda history, results: True
     """May complete the results, and returns whether the run gets a report and a scenario."""
-    second_try: SecondTry | None = None
-    """If set, a run that fails for lack of a node's private path is tried again with that shared."""
 
 
 def has_not_passed(history: History, results: Results) -> bool:
@@ -68,7 +64,7 @@ def run_in_store(run: Run, destination: Destination, supervisor: TerminalSupervi
     supervisor.terminal.write(
         f"{directory} missed a time bound at --speed={run.record.speed}. Repeating at normal speed.\n"
     )
-    normal = copy_record_at_normal_speed(adopt_share(run.record, directory))
+    normal = copy_record_at_normal_speed(run.record)
     return run_once_in_store(
         Run(normal, build_test(normal), run.world), replace(destination, build_command=None), supervisor
     )
@@ -94,14 +90,9 @@ def run_once_in_store(
             record = msgspec.structs.replace(record, command=destination.build_command(directory))
         run = write_record(replace(run, record=record), directory)
         has_images = DISK_JOURNAL in run.test.nemesis.capabilities
-        execute = partial(
-            _run_with_images if has_images else run_and_check, directory=directory, supervisor=supervisor
-        )
+        execute = _run_with_images if has_images else run_and_check
         try:
-            if destination.second_try is None:
-                checked = execute(run)
-            else:
-                checked = run_with_second_try(run, directory, supervisor, destination.second_try, execute)
+            checked = execute(run, directory, supervisor)
         except KeyboardInterrupt:
             _print_what_was_missing(directory, supervisor)
             raise

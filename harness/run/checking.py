@@ -84,7 +84,7 @@ def decide_outcome(
 
 def copy_run_observations(earlier: Results, rechecked: Results) -> None:
     """Copy what only the live run could observe, and no checker can derive from its history."""
-    rechecked.log_findings = earlier.log_findings
+    rechecked.log_findings, rechecked.hint = earlier.log_findings, earlier.hint
     from_checkers = collect_sentences(earlier.verdicts, UNTESTED)
     rechecked.untested += [one for one in earlier.untested if one not in from_checkers]
 

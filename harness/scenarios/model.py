@@ -234,7 +234,7 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
         return create_configured_world(self._build_spec(world))
 
     def with_share(self, share: str | None) -> Self:
-        """Return the scenario with this `--share`, which a second try may have extended."""
+        """Return the scenario with this `--share`, if there is one."""
         return msgspec.structs.replace(self, placement=self.placement | {"share": share}) if share else self
 
     def _build_spec(self, world: str) -> Spec:

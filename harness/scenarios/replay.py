@@ -8,10 +8,9 @@ import msgspec
 
 from splitbrain.harness import store
 from splitbrain.harness.results import write_results_and_report
-from splitbrain.harness.runner import Run, Supervisor, write_record
+from splitbrain.harness.runner import Run, Supervisor, run_and_check, write_record
 from splitbrain.harness.scenarios.running import has_only_missed_faults, has_recorded_failure
 from splitbrain.harness.scenarios.scenario import Scenario, compute_failure_signature, write
-from splitbrain.harness.second_try import SecondTry, run_with_second_try
 from splitbrain.harness.store import Results
 from splitbrain.harness.store.signatures import list_keys, list_symptom_keys
 from splitbrain.harness.test import Test
@@ -88,8 +87,5 @@ def _replay_in_directory(
         command=[*search_path.build_pythonpath_prefix(file), "splitbrain", "replay", *flags, str(file)],
     )
     run = write_record(Run(record, test, world), directory)
-    second_try = SecondTry(lambda record: scenario.build_test(world_name))
-    checked = run_with_second_try(run, directory, Supervisor(is_one_of_many=False), second_try)
-    if (share := checked.run.record.share) != record.share and world_name == scenario.world:
-        write(scenario.with_share(share), file)
+    checked = run_and_check(run, directory, Supervisor(is_one_of_many=False))
     return write_results_and_report(directory, checked.results)

@@ -13,7 +13,7 @@ from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import History
 from splitbrain.harness.run.checking import is_unknown_due_to_unresponsive_nodes
 from splitbrain.harness.run.progress import PhaseRecorder
-from splitbrain.harness.runner import CheckedRun, Run, Supervisor, run_and_check
+from splitbrain.harness.runner import CheckedRun, Run, run_and_check
 from splitbrain.harness.scenarios.model import (
     MILLISECOND_NS,
     Fault,
@@ -23,7 +23,6 @@ from splitbrain.harness.scenarios.model import (
 )
 from splitbrain.harness.scenarios.recording import PhaseTimes, extract_leader_lookups, record_faults
 from splitbrain.harness.scenarios.script import Invocation
-from splitbrain.harness.second_try import SecondTry, run_with_second_try
 from splitbrain.harness.store import KEPT, Results, TestRecord
 from splitbrain.harness.store.failure_kinds import ALLOWED_SUFFIX
 from splitbrain.harness.store.failures import list_all_failures
@@ -116,8 +115,7 @@ def run_scenario(scenario: Scenario) -> RunResult:
     if get_world_traits(name := scenario.world).is_simulated:
         return simulate(scenario)
     run = Run(scenario.build_test_record(name), scenario.build_test(name), scenario.create_world(name))
-    second_try = SecondTry(lambda record: scenario.build_test(name))
-    return record_scenario(run_with_second_try(run, None, Supervisor(), second_try))
+    return record_scenario(run_and_check(run, None))
 
 
 def simulate(scenario: Scenario) -> SimulatedRun:

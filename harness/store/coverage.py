@@ -37,6 +37,10 @@ def format_coverage_lines(results: Results, *, follows_summary: bool = True) -> 
     return [*tested, *(f"not tested: {sentence}" for sentence in untested)]
 
 
+def format_hint(results: Results) -> list[str]:
+    return [f"hint: {results.hint}"] if results.hint else []
+
+
 def format_log_findings(results: Results) -> list[str]:
     """Return one line for each finding, and for each error that a node logged and survived."""
     findings = [f"finding: {sentence}" for sentence in collect_passing_findings(results.verdicts).values()]

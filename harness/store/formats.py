@@ -21,11 +21,11 @@ TEST = 7
 `said.works_without_messages`, format 4 no `fallback` or `origin`, and format 5 no `said.membership.wan`,
 and no `covers_clean_stops` in exemptions. Format 6 has no `lease` or `permits_loss` in its promise."""
 FIRST_TEST_WITH_ORIGIN = 5
-VERDICTS = 6
+VERDICTS = 7
 """verdicts.json. Format 1 has no `tested` or `untested`, and `harness.old_messages` derives its codes.
 In format 2, an error has no `former_name`. Format 3 has no excuses, and names failures in English.
 Format 4 has no `doubts` or findings in verdicts, and no `mismatch` in standings. Format 5 has no periods in
-exits, and no `start_line_name` in errors."""
+exits, and no `start_line_name` in errors. Format 6 has no `hint`."""
 HISTORY = 6
 """history.jsonl. Each of its lines is an event, so test.json holds its version. Format 1 has no codes,
 and format 2 no responses, and no `fault_id`, which tells overlapping faults apart. Format 3 has no

@@ -226,6 +226,14 @@ class Results(msgspec.Struct, kw_only=True):
     """For a hunt's run, its symptoms with the causes first, or else why it has no verdict."""
     standings: list[Standing] = []
     """What the project's kept failures said about each red key."""
+    hint: str = ""
+    """A change to the test's options that may remove the failure. It never affects the outcome."""
+
+    @property
+    def summary_with_hint(self) -> str:
+        """The summary, with the hint in its first line, which is all that some listings show."""
+        first, newline, rest = self.summary.partition("\n")
+        return f"{first.removesuffix('.')}. Hint: {self.hint}{newline}{rest}" if self.hint else self.summary
 
     @property
     def is_open(self) -> bool:

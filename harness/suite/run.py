@@ -19,7 +19,7 @@ from splitbrain.harness.options import read_options, resolve
 from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.store.chosen_load import adopt_chosen_load
 from splitbrain.harness.store.commands import format_short_command
-from splitbrain.harness.store.coverage import format_coverage_lines, format_log_findings
+from splitbrain.harness.store.coverage import format_coverage_lines, format_hint, format_log_findings
 from splitbrain.harness.store.failure_kinds import format_title
 from splitbrain.harness.store.fallback import format_fallback_notices
 from splitbrain.harness.store.standings import KeptRecord
@@ -132,15 +132,12 @@ class PromiseTestRun:
     def _run_in_store(self, record: TestRecord, test: Test, gate: Gate) -> tuple[Path, Results]:
         from splitbrain.harness.execution import Destination, TestSupervisor, run_in_store
         from splitbrain.harness.runner import Run
-        from splitbrain.harness.second_try import SecondTry
 
         options = read_options(self._config.option)
         supervisor = TestSupervisor(sys.stdout, record.stop_on_violation, soon=self._later_workloads)
         supervisor.is_brief = self._config.option.verbose < 1
         supervisor.list_standings = gate.list_standings if gate.kept else None
-        destination = Destination(
-            Path(options.store), review=partial(gate.review, record), second_try=SecondTry()
-        )
+        destination = Destination(Path(options.store), review=partial(gate.review, record))
         return run_in_store(Run(record, test, resolve.build_world(options)), destination, supervisor)
 
     def _look_past_open_failure(self, directory: Path, results: Results, gate: Gate) -> tuple[Path, Results]:
@@ -200,6 +197,7 @@ def record_outcome(
         *account,
         *describe_standings(results.standings),
         *notes,
+        *format_hint(results),
         *([f"at {speed} times normal speed; all times are the cluster's"] if speed != 1 else []),
         *format_coverage_lines(results, follows_summary=results.outcome == "allowed"),
         *format_response_lines(directory, results, is_brief=True),
@@ -264,9 +262,8 @@ def explain_failure(
     from splitbrain.harness.report.responses import format_response_lines
     from splitbrain.harness.report.story import TERMINAL_LINES_MAX, read_terminal_lines
     from splitbrain.harness.scenarios.scenario import suggest_trust_flag
-    from splitbrain.harness.second_try import adopt_share
 
-    record, stored = adopt_share(adopt_chosen_load(record, directory), directory), _read_record(directory)
+    record, stored = adopt_chosen_load(record, directory), _read_record(directory)
     if stored is not None and stored.speed != record.speed:  # it was repeated at normal speed
         record = copy_record_at_normal_speed(record)
     if stored is not None and (directory / store.run_directory.CRASH_IMAGE).exists():
@@ -285,7 +282,7 @@ def explain_failure(
     red = next((standing for standing in results.standings if standing.status != "open"), None)
     if alike := red and find_entry_with_other_needs(kept, red):
         lines.append(describe_other_needs(alike))
-    again = ["", f"report: {_find_report_path(directory)}", f"again:  {command}"]
+    again = ["", *format_hint(results), f"report: {_find_report_path(directory)}", f"again:  {command}"]
     if results.outcome == "setup failed" and not results.operations:  # checkers have nothing to add
         return make_lines_printable("\n".join(lines + again))
     story = (

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import os
 import sys
-from dataclasses import dataclass, replace
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -13,46 +11,19 @@ import msgspec
 import pytest
 
 from splitbrain.harness import execution, registry, store
-from splitbrain.harness.campaigns.night.gate import Gate
 from splitbrain.harness.history import History
 from splitbrain.harness.options import WrongOption, rerun, resolve
 from splitbrain.harness.report.formatting import has_script_failed
+from splitbrain.harness.run.share_hint import explain_missing_path
 from splitbrain.harness.scripted import options as scripted_options
 from splitbrain.harness.scripted.checking import CheckFailed
 from splitbrain.harness.scripted.cluster import ScriptedCluster
 from splitbrain.harness.scripted.outcome import describe_outcome
 from splitbrain.harness.scripted.session import RunEnded, Session
-from splitbrain.harness.second_try import add_share
 from splitbrain.harness.suite.gate import read_gate_or_exit
 from splitbrain.harness.suite.run import explain_failure, record_outcome, xfail_if_open
-from splitbrain.harness.worlds.world import PrivateEntry, WorldWithPrivateDirectories
 
 MARKER = "splitbrain"
-
-
-@dataclass(frozen=True)
-class Variation:
-    """How a further try of a test differs from the first (`harness.suite.scripted_tries`)."""
-
-    share: tuple[str, ...] = ()
-    store: str | None = None
-    note: str = ""
-
-
-@dataclass(frozen=True)
-class EndedTry:
-    """The run of a test's latest try."""
-
-    record: store.TestRecord
-    directory: Path
-    results: store.Results
-    private_entries: tuple[PrivateEntry, ...]
-    missing_path: str | None
-    """The path of the FileNotFoundError that ended the test."""
-
-
-VARIATION: pytest.StashKey[Variation] = pytest.StashKey()
-ENDED: pytest.StashKey[EndedTry] = pytest.StashKey()
 
 
 class ScriptedTestRun:
@@ -65,8 +36,9 @@ class ScriptedTestRun:
             self._session = _prepare_session(item)
         except (WrongOption, registry.UnknownName) as error:
             raise pytest.fail.Exception(f"splitbrain: {error}", pytrace=False) from None
-        gate = read_gate_or_exit(item.config, self._session.record.system)
-        self._session.review = partial(_review, gate, self._session.record)
+        self._gate = read_gate_or_exit(item.config, self._session.record.system)
+        self._missing_path: str | None = None
+        self._session.review = self._review
         self.cluster = ScriptedCluster(self._session)
         try:
             self._session.start()
@@ -85,16 +57,11 @@ class ScriptedTestRun:
         """
         if self._session.has_finished:
             return None
+        self._missing_path = _find_missing_path(error)
         directory, results = self._session.finish(
             {**describe_outcome(error, self._item.path, self._session.errors), "test": self._item.name}
         )
         notes = scripted_options.describe_ignored_arguments()
-        notes += filter(None, [self._item.stash.get(VARIATION, Variation()).note])
-        world = self._session.world
-        entries = world.private_entries if isinstance(world, WorldWithPrivateDirectories) else ()
-        self._item.stash[ENDED] = EndedTry(
-            self._session.record, directory, results, tuple(entries), _find_missing_path(error)
-        )
         record_outcome(self._item.user_properties, self._session.record.name, directory, results, notes)
         if error is None or isinstance(error, RunEnded) or has_script_failed(results):
             xfail_if_open(results)
@@ -104,15 +71,17 @@ class ScriptedTestRun:
             return None
         return explain_failure(self._session.record, directory, results)
 
-
-def _review(gate: Gate, record: store.TestRecord, history: History, results: store.Results) -> bool:
-    results.standings = [
-        msgspec.structs.replace(standing, obstacle="the test chooses its own faults")
-        if standing.is_unchecked
-        else standing
-        for standing in gate.list_standings(record, history, results)
-    ]
-    return True
+    def _review(self, history: History, results: store.Results) -> bool:
+        record, world = self._session.record, self._session.world
+        results.standings = [
+            msgspec.structs.replace(standing, obstacle="the test chooses its own faults")
+            if standing.is_unchecked
+            else standing
+            for standing in self._gate.list_standings(record, history, results)
+        ]
+        if self._missing_path is not None:
+            results.hint = explain_missing_path(record, world, self._missing_path) or results.hint
+        return True
 
 
 def _find_missing_path(error: BaseException | None) -> str | None:
@@ -133,11 +102,4 @@ def _prepare_session(item: pytest.Item) -> Session:
     name = f"{os.path.relpath(item.path)}::{item.nodeid.partition('::')[2]}"
     command = [*rerun.reconstruct_pytest_command([name], load_plugin=False), *given]
     record = scripted_options.build_record(options, item.name, command)
-    variation = item.stash.get(VARIATION, Variation())
-    if variation.share:
-        options = replace(options, share=add_share(options.share, variation.share))
-        command = [word for word in record.command if not word.startswith("--share=")]
-        record = msgspec.structs.replace(
-            record, share=options.share, command=[*command, f"--share={options.share}"]
-        )
-    return Session(record, resolve.build_world(options), Path(variation.store or options.store), sys.stdout)
+    return Session(record, resolve.build_world(options), Path(options.store), sys.stdout)

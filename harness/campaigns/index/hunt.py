@@ -47,7 +47,6 @@ from splitbrain.harness.report.image_coverage import describe_image_coverage
 from splitbrain.harness.store import FAILED, KEPT, Outcome
 from splitbrain.harness.store.failure_kinds import format_title
 from splitbrain.harness.store.kept_tally import KeptTally, tally_kept_failures
-from splitbrain.harness.store.needed_share import find_needed_share
 from splitbrain.harness.store.night import (
     AVAILABLE,
     EntryRecord,
@@ -99,7 +98,6 @@ class HuntSummary:
     places: PlaceCoverage | None = None
     failed_starts: FailedStarts | None = None
     images: Sequence[ImageStatistics] = ()
-    needed_share: str | None = None
     kept: Sequence[KeptTally] = ()
     run_directories: Sequence[str] = ()
     unconfirmed: Sequence[str] = ()
@@ -246,9 +244,6 @@ class HuntSummary:
             yield "Crash images", text
         elif self.tried.get("plan", Counter())[CRASH_IMAGES.name]:
             yield "Crash images", "none, because no recorded run passed"
-        if self.needed_share:
-            text = "a trial failed until its nodes shared a temporary directory, so later ones shared it too"
-            yield "Shared", f"{text}; to begin with that, add --share={self.needed_share}"
         hidden = _REPLACED_BY_CHECKLIST if self.checklist else ()
         for group, counts in self.tried.items():
             if counts and group not in hidden:
@@ -346,7 +341,6 @@ def summarize(record: NightRecord) -> HuntSummary:
             for run in entry.trial_runs
             if run.trial and run.trial.images
         ],
-        needed_share=find_needed_share(record),
         kept=tally_kept_failures([record]),
         run_directories=sorted(record.list_runs()),
         hang_seconds=judgement.hang_seconds,

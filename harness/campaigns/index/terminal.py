@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import textwrap
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
 from itertools import zip_longest
 from pathlib import Path
 from typing import Literal
@@ -11,6 +12,8 @@ from typing import Literal
 from splitbrain.harness.campaigns.index import kept_notes
 from splitbrain.harness.campaigns.index.listing import ListedFailure, Sighting
 from splitbrain.harness.report.formatting import pluralize
+from splitbrain.harness.store import StoreError, read_results
+from splitbrain.harness.store.coverage import format_hint
 from splitbrain.harness.store.kept_tally import KeptTally
 
 WIDTH = 100
@@ -91,6 +94,8 @@ def format_failure(
         remarks.append(f"Also seen as: {_join_first([variant.title for variant in failure.variants])}.")
     if failure.consequences:
         remarks.append(f"Likely consequences: {_join_first(failure.consequences)}.")
+    with suppress(StoreError, OSError):
+        remarks += format_hint(read_results(directory))
     links = {
         "report:": directory / "report.html",
         "issue:": main.find_issue(root),

@@ -103,7 +103,7 @@ def find_faulted_call(history: History, results: Results, symptom: str, calls: S
 
 def describe_missing_verdict(results: Results) -> str:
     """Return in one line why a run has no verdict, with the log of a node that ended in the set-up."""
-    line = results.summary.strip().partition("\n")[0]
+    line = results.summary_with_hint.strip().partition("\n")[0]
     errors = (
         one.error for one in results.problems if one.kind == "crash" and results.outcome == "setup failed"
     )

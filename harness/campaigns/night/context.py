@@ -13,7 +13,6 @@ import msgspec
 from splitbrain.harness import store
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
 from splitbrain.harness.store import night
-from splitbrain.harness.store.needed_share import SHARING_IN_VAIN, find_needed_share
 from splitbrain.harness.store.night import NightRecord, RunRecord
 
 
@@ -45,9 +44,6 @@ class TrialContext(msgspec.Struct, kw_only=True):
     budget_seconds: float = math.inf
     rerun_seconds: float = 0.0
     """The time that the reruns of other trials have taken."""
-    share: str | None = None
-    """The `--share` of the latest run that has needed a second try."""
-    vain_sharings: int = 0
     reported_open_keys: list[str] = []
     """The keys of the open failures that have a run with a report."""
 
@@ -80,8 +76,6 @@ class TrialContext(msgspec.Struct, kw_only=True):
             log_findings=dict(Counter(error.name for one in trials for error in one.log_findings)),
             findings=dict(Counter(title for one in trials for title in one.findings)),
             has_started_system=record.has_started_system(),
-            share=find_needed_share(record),
-            vain_sharings=sum(SHARING_IN_VAIN in one.problems for one in trials),
             reported_open_keys=sorted({key for run in runs for key in run.open_keys}),
             workload=workload,
             budget_seconds=record.budget_seconds,

@@ -30,7 +30,6 @@ from splitbrain.harness.faults.timeline import find_last_heal_time_ns, list_effe
 from splitbrain.harness.history import History
 from splitbrain.harness.kept.needs import list_labels_before, split_label
 from splitbrain.harness.options.rerun import build_rerun_command
-from splitbrain.harness.second_try import adopt_share
 from splitbrain.harness.store import Results, TestRecord, ownership
 from splitbrain.harness.store.chosen_load import adopt_chosen_load
 from splitbrain.harness.store.spec import Spec
@@ -55,7 +54,7 @@ class JudgedRun:
     @classmethod
     def read(cls, record: TestRecord, directory: Path, results: Results) -> Self:
         """Return the stored run that was begun with `record`."""
-        record = adopt_share(adopt_chosen_load(record, directory), directory)
+        record = adopt_chosen_load(record, directory)
         return cls(record, History.read(directory / "history.jsonl"), results, directory)
 
 

@@ -5,8 +5,7 @@ Rules
 1. The worker sends each update at once, and waits until `harness.campaigns.night.scheduler` has recorded it.
    So a killed worker loses only the run that was under way.
 2. Ctrl-C and the end of the budget are not failures. The history so far is checked and reported.
-3. Once a run has needed a second try (`harness.second_try`), the entry's later runs share the same at once.
-4. A red cross-check takes the place of the run that it checks, and later runs repeat it.
+3. A red cross-check takes the place of the run that it checks, and later runs repeat it.
 """
 
 from __future__ import annotations
@@ -44,10 +43,8 @@ from splitbrain.harness.options import RunOptions, resolve
 from splitbrain.harness.results import write_results_and_report
 from splitbrain.harness.runner import Run
 from splitbrain.harness.scenarios import scenario
-from splitbrain.harness.second_try import SecondTry, adopt_share
 from splitbrain.harness.secrecy import Secrets
 from splitbrain.harness.store import ProblemRecord, Results, TestRecord, night
-from splitbrain.harness.store.needed_share import NEEDED_SHARE, SHARING_IN_VAIN
 from splitbrain.harness.store.night import EntryRecord, Role, RunRecord
 from splitbrain.harness.store.records import CUT_OFF
 from splitbrain.harness.store.repeats import FaultSet
@@ -178,12 +175,6 @@ class EntryRuns:
                 test = script.build_test(entry.world)
             else:
                 test, execute = build_script_test(script), run_once_in_store
-        decisions: list[bool] = []
-        if self._may_try_sharing():
-            second_try = SecondTry(
-                lambda again: self._adapt_test(assembly.build_test(again), again), decisions.append
-            )
-            destination = dataclasses.replace(destination, second_try=second_try)
         supervisor = self._create_supervisor()
         supervisor.has_fixed_jobs, supervisor.deadline = self.has_fixed_jobs, self._deadline
         supervisor.shared_counts = self.shared_counts
@@ -191,13 +182,8 @@ class EntryRuns:
         run = Run(record, self._adapt_test(test, record), resolve.build_world(self.options))
         try:
             directory, results = execute(run, destination, supervisor)
-            if any(decisions):
-                self.options = dataclasses.replace(self.options, share=adopt_share(record, directory).share)
             done.seconds = round(time.monotonic() - began, 3)
             self._note_end(done, request, record, directory, results)
-            if done.trial is not None and decisions:
-                needed = f"{NEEDED_SHARE}{self.options.share}"
-                done.trial.problems.append(needed if any(decisions) else SHARING_IN_VAIN)
         except KeyboardInterrupt:
             done.seconds = round(time.monotonic() - began, 3)
             self._record_failure_after_ctrl_c(done)
@@ -293,10 +279,6 @@ class EntryRuns:
     def _adapt_test(self, test: Test, record: TestRecord) -> Test:
         return test
 
-    def _may_try_sharing(self) -> bool:
-        """Return False for a repetition, which must share what the entry's first run has shared."""
-        return all(run.outcome is None for run in self.entry.runs)
-
     def _review(self, done: RunRecord, record: TestRecord, history: History, results: Results) -> bool:
         """Complete a run's results, and return whether it gets a report."""
         done.withstood = self.gate.list_withstood(record, history, results)
@@ -321,7 +303,7 @@ def record_outcome(entry: EntryRecord, done: RunRecord, results: Results) -> Non
             if run.role == "trial" and run.is_open:
                 run.role, entry.outcome = "superseded", None
     if entry.outcome is None or entry.outcome in store.KEPT:
-        entry.outcome, entry.summary = results.outcome, results.summary
+        entry.outcome, entry.summary = results.outcome, results.summary_with_hint
 
 
 def _prepare_replay(script: scenario.Scenario, directory: Path) -> list[str]:

@@ -7,8 +7,7 @@ Rules
    A run that is ended while work is missing or a service is down keeps everything. A cell always has a
    report, and keeps its history and logs.
 2. A set-up that fails is tried again, because nodes that start together can race.
-3. A hunt stops second tries (`harness.second_try`) after `_VAIN_SHARINGS_MAX` that did not help.
-4. An open failure is never a new cause, explains no other key, and gets no long wait.
+3. An open failure is never a new cause, explains no other key, and gets no long wait.
 """
 
 from __future__ import annotations
@@ -62,7 +61,6 @@ _RUNS_PER_LOG_FINDING = 3
 """How many passing runs keep their files for one error in the logs."""
 _CROSS_CHECK_SHARE = 0.5
 """How much of a cross-check's main phase must fit into the budget. A hidden failure is worse than a delay."""
-_VAIN_SHARINGS_MAX = 2
 
 
 @dataclasses.dataclass(kw_only=True)
@@ -78,8 +76,6 @@ class TrialRuns(EntryRuns):
         self._further_images: dict[Path, Results] = {}
         self._roles = Roles()
         """Those of the latest run, with what the system declares about its failover."""
-        if self.context.share is not None:
-            self.options = dataclasses.replace(self.options, share=self.context.share)
 
     def perform_first(self) -> RunRecord:
         """Perform the trial itself, and give later runs the load that it has chosen."""
@@ -193,9 +189,6 @@ class TrialRuns(EntryRuns):
 
     def _has_time_for_cross_check(self, record: TestRecord) -> bool:
         return self.is_simulated or self.seconds_left >= _CROSS_CHECK_SHARE * record.time_limit / record.speed
-
-    def _may_try_sharing(self) -> bool:
-        return self.context.vain_sharings < _VAIN_SHARINGS_MAX and super()._may_try_sharing()
 
     def _review(self, done: RunRecord, record: TestRecord, history: History, results: Results) -> bool:
         is_whole_loss = not (self.entry.cell and any(fault.links for fault in read_plan(self.entry).faults))

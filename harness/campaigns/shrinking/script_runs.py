@@ -37,7 +37,6 @@ from splitbrain.harness.runner import Run
 from splitbrain.harness.scenarios.replay import replay
 from splitbrain.harness.scenarios.running import has_only_missed_faults
 from splitbrain.harness.scenarios.scenario import Scenario, write
-from splitbrain.harness.second_try import SecondTry, adopt_share
 from splitbrain.harness.store import Results, paths, portable
 from splitbrain.harness.store.failure_kinds import format_title
 from splitbrain.harness.store.former_names import add_former_names, translate_name
@@ -87,18 +86,11 @@ def run_script(
     test = replace(build_script_test(scenario), known_symptoms=known)
     directory, results = run_once_in_store(
         Run(record, test, scenario.create_world(scenario.world)),
-        Destination(
-            root,
-            build_command=partial(save_script, scenario, command),
-            review=has_not_passed,
-            second_try=SecondTry(lambda record: build_script_test(scenario)),
-        ),
+        Destination(root, build_command=partial(save_script, scenario, command), review=has_not_passed),
         TrialSupervisor(io.StringIO(), create_load_monitor=CpuLoadMonitor),
     )
     if any(problem.kind == "interrupted" for problem in results.problems):
         raise KeyboardInterrupt
-    if (share := adopt_share(record, directory).share) != record.share:
-        save_script(scenario := scenario.with_share(share), command, directory)
     if needs_rerun_at_normal_speed(results) and all(problem.kind != "store" for problem in results.problems):
         delete_node_data(directory)
         return run_script(structs.replace(scenario, speed=1), root, command, is_known=is_known)
@@ -145,7 +137,6 @@ def repeat_script(
             delete_node_data(run.directory)
         if run.has_symptom or run.results.outcome == "setup failed" or is_over:
             return
-        scenario = scenario.with_share(store.read_test_record(run.directory).share)
         scenario = structs.replace(scenario, time_limit=min(scenario.time_limit, left))
 
 

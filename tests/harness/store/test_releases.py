@@ -174,6 +174,7 @@ def assert_contains(found, stored):
         ("format-5/runs.jsonl", lambda path: next(iter(digests.read(path.parent).values()))),
         ("format-7/lease/test.json", lambda path: run_directory.read_test_record(path.parent)),
         ("format-7/planned-exits/verdicts.json", lambda path: run_directory.read_results(path.parent)),
+        ("format-7/hint/verdicts.json", lambda path: run_directory.read_results(path.parent)),
         ("format-7/hunt/night.json", lambda path: night.read(path.parent)),
         ("format-7/samples.json", lambda path: samples.read(path.parent)),
         ("format-6/night.json", lambda path: night.read(path.parent)),

@@ -1,29 +1,21 @@
-"""In 0.3.0, nodes, clients and tests shared /tmp. Such programs get a second try; broken ones fail."""
+"""A run that fails for lack of a shared temporary directory keeps its failure, and gets a hint."""
 
-import json
 import os
-import sys
+import re
 import uuid
 from pathlib import Path
 
 import pytest
 
 from splitbrain.harness import store
-from splitbrain.harness.assembly import build_test
-from splitbrain.harness.execution import Destination, run_once_in_store
-from splitbrain.harness.execution.supervisors import TerminalSupervisor
-from splitbrain.harness.history import History
-from splitbrain.harness.options import parse_run_options, resolve
-from splitbrain.harness.runner import Run
-from splitbrain.harness.second_try import SecondTry, find_shared_need
-from splitbrain.harness.store import night
+from splitbrain.harness.run.share_hint import explain_failures
 from splitbrain.harness.worlds.world import PrivateEntry
 from tests.support.commands import PYTEST, SPLITBRAIN, get_only_run, run, run_test
 
 pytestmark = pytest.mark.usefixtures("real_processes")
 
 SERVER = """
-import json, os, random, socket, sqlite3, sys, time
+import json, os, socket, sqlite3, sys, time
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
@@ -31,15 +23,8 @@ mode, here = sys.argv[1], Path(__file__).parent
 scratch = Path("/tmp/NAME")
 with open(here / f"starts-{socket.gethostname()}", "a") as starts:
     starts.write(".")
-    number = starts.tell()
 Path("/tmp/NAME.pid").write_text(f"{os.getpid()}\\n")
-place = {
-    "replicas": "/tmp/NAME.db",
-    "fails-after-a-kill": "/tmp/NAME.db",
-    "first-run-only": ":memory:" if number == 1 else here / f"{number}.db",
-    "every-other-run": ":memory:" if number % 2 else here / f"{number}.db",
-    "all-but-the-fourth-run": here / f"{number}.db" if number == 4 else ":memory:",
-}.get(mode, ":memory:")
+place = "/tmp/NAME.db" if mode in ("replicas", "fails-after-a-kill") else ":memory:"
 db = sqlite3.connect(place, isolation_level=None)
 db.execute("pragma synchronous = off")
 db.execute("create table if not exists kv (key primary key, value)")
@@ -162,15 +147,21 @@ def test_private(cluster):
     cluster.run("n1", "cp", "/etc/hosts", "/tmp/NAME-copy")
     assert not os.path.exists("/tmp/NAME-copy")
 
-def test_flaky(cluster):
-    cluster.run("n1", "cp", "/etc/hosts", "/tmp/NAME-copy")
-    assert len(Path("starts-n1").read_text()) > 1
-
 def test_after_a_fault(cluster):
     cluster.restart("n1")
     cluster.wait_for_recovery()
     cluster.run("n1", "cp", "/etc/hosts", "/tmp/NAME-copy")
     Path("/tmp/NAME-copy").read_text()
+"""
+
+NIGHT = """
+budget = "1m"
+
+[[runs]]
+system = "s.toml"
+workload = "register"
+nemesis = "none"
+time-limit = 2
 """
 
 SHORT = ["--system=s.toml", "--time-limit=2", "--seed=1"]
@@ -191,99 +182,82 @@ def count_starts(project):
     return len((project / "starts-n1").read_text())
 
 
-def test_replicas_share_a_file_in_a_second_try_and_its_repetition_needs_none(project):
+def test_replicas_that_need_one_file_fail_with_a_hint_that_helps(project):
     done = run_test(project, *SHORT)
     stored = get_only_run(done)
-    directory = project / stored["path"]
-    assert stored["outcome"] == "valid", done["text"]
-    assert ".db, and a try without sharing ended as invalid" in done["text"]
-    assert "--share=nodes:/tmp" in store.read_results(directory).summary
-    assert store.read_results(directory / "first-try").outcome == "invalid"
-    assert "--share=nodes:/tmp" in store.read_test_record(directory).command
-    before = count_starts(project)
-    assert get_only_run(run_test(project, f"--again={directory}", "--trust"))["outcome"] == "valid"
-    assert count_starts(project) == before + 1
+    assert (stored["outcome"], count_starts(project)) == ("invalid", 1), done["text"]
+    assert re.fullmatch(r"n1 and n2 each had their own /tmp/\S+\.db\..* --share=nodes:/tmp", stored["hint"])
+    assert f"hint: {stored['hint']}" in done["text"]
+    assert stored["hint"] in (project / stored["path"] / "report.html").read_text()
+    shared = get_only_run(run_test(project, *SHORT, stored["hint"].split()[-1]))
+    assert (shared["outcome"], shared["hint"]) == ("valid", "")
 
 
-@pytest.mark.parametrize(
-    ("mode", "starts"),
-    [
-        ("only-writes-scratch", 1),
-        ("reads-scratch", 4),
-        ("first-run-only", 2),
-        ("every-other-run", 2),
-        pytest.param("all-but-the-fourth-run", 5, marks=pytest.mark.nightly),
-    ],
-)
-def test_a_broken_system_keeps_its_failure_and_its_files(project, monkeypatch, mode, starts):
-    monkeypatch.chdir(project)
-    options, _ = resolve.fill_in_world(parse_run_options([*SHORT, f"--setting=MODE={mode}"]))
-    record = resolve.build_test_record(options, "register", "none")
-    directory, results = run_once_in_store(
-        Run(record, build_test(record), resolve.build_world(options)),
-        Destination(project / "store", review=lambda *_: False, second_try=SecondTry()),
-        TerminalSupervisor(sys.stdout),
-    )
-    assert (results.outcome, count_starts(project)) == ("invalid", starts)
-    assert store.read_test_record(directory).share is None and not (directory / "first-try").exists()
-    assert len(History.read(directory / "history.jsonl").operations.invoke) == results.operations
+def test_a_file_that_no_node_reads_explains_nothing(project):
+    stored = get_only_run(run_test(project, *SHORT, "--setting=MODE=only-writes-scratch"))
+    assert (stored["outcome"], stored["hint"]) == ("invalid", "")
 
 
 @pytest.mark.nightly
-def test_a_bug_behind_the_need_is_found_and_its_scenario_shares_the_same(project):
+@pytest.mark.parametrize(("nodes", "has_hint"), [(1, False), (2, True)])
+def test_a_failure_that_begins_after_a_fault_gets_no_hint(project, nodes, has_hint):
     faults = ["--nemesis=kill:n1[start=1.5 duration=0.2]", "--setting=MODE=fails-after-a-kill"]
-    done = run_test(project, *SHORT, "--time-limit=5", *faults)
-    stored = get_only_run(done)
-    assert stored["outcome"] == "invalid" and "77777" in done["text"], done["text"]
-    scenario = json.loads((file := project / stored["path"] / "scenario.json").read_text())
-    assert scenario["placement"] == {"share": "nodes:/tmp"}
-    # As 0.3.0 would have stored it, for a system that has been fixed since.
-    file.write_text(json.dumps(scenario | {"placement": {}, "extra": {"MODE": "replicas"}}))
-    replayed = run([*SPLITBRAIN, "replay", "--trust", "--world=netns", file], project)
-    assert replayed.returncode == 0 and "--share=nodes:/tmp" in replayed.stdout, replayed.stdout
+    stored = get_only_run(run_test(project, *SHORT, "--time-limit=5", f"--nodes={nodes}", *faults))
+    assert (stored["outcome"], bool(stored["hint"])) == ("invalid", has_hint)
 
 
 @pytest.mark.nightly
-def test_a_client_reaches_a_nodes_socket_in_a_second_try(project):
-    done = run_test(project, "--system=adapter:Socket", "--nodes=1", "--workload=register", "--time-limit=2")
-    assert get_only_run(done)["outcome"] == "valid" and "--share=run:/tmp" in done["text"], done["text"]
+def test_a_replay_has_the_hint(project):
+    scenario = project / get_only_run(run_test(project, *SHORT))["path"] / "scenario.json"
+    replayed = run([*SPLITBRAIN, "replay", "--trust", "--world=netns", scenario], project)
+    assert replayed.returncode == 1 and "--share=nodes:/tmp" in replayed.stdout, replayed.stdout
 
 
 @pytest.mark.nightly
-def test_only_the_first_trial_of_a_hunt_is_tried_twice(project):
-    hunt = [
-        "hunt",
-        "--system=s.toml",
-        "--trials=2",
-        "--jobs=1",
-        "--nemesis=pause",
-        "--time-limit=4",
-        "--seed=1",
+def test_a_client_that_cannot_reach_a_nodes_socket_gets_a_hint_that_helps(project):
+    options = ["--system=adapter:Socket", "--nodes=1", "--workload=register", "--time-limit=2"]
+    done = run_test(project, *options)
+    assert get_only_run(done)["outcome"] not in store.KEPT and "--share=run:/tmp" in done["text"], done[
+        "text"
     ]
-    done = run([*SPLITBRAIN, *hunt], project)
-    record = night.read(project / "store" / night.FOLDER / "latest")
-    runs = [project / "store" / one.folder for entry in record.entries for one in entry.runs]
-    notes = [store.read_results(one).summary.count("a try without sharing") for one in runs]
-    assert notes == [1, 0], done.stdout
-    assert {store.read_test_record(one).share for one in runs} == {"nodes:/tmp"}
-    assert not any(entry.failures for entry in record.entries) and "--share=nodes:/tmp" in done.stdout
+    assert get_only_run(run_test(project, *options, "--share=run:/tmp"))["outcome"] == "valid"
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize(
+    "command",
+    [
+        [
+            "hunt",
+            "--system=s.toml",
+            "--trials=1",
+            "--jobs=1",
+            "--nemesis=pause",
+            "--time-limit=4",
+            "--seed=1",
+        ],
+        ["night", "night.toml"],
+    ],
+    ids=["hunt", "night"],
+)
+def test_a_campaign_fails_with_the_hint(project, command):
+    (project / "night.toml").write_text(NIGHT)
+    done = run([*SPLITBRAIN, *command], project)
+    assert done.returncode == 1 and "--share=nodes:/tmp" in done.stdout, done.stdout + done.stderr
 
 
 @pytest.mark.parametrize(
-    ("name", "code", "starts", "is_named"),
+    ("name", "code"),
     [
-        ("copy", 0, 2, True),
-        ("private", 0, 1, False),
-        ("flaky", 1, 2, False),
-        pytest.param("exists", 0, 4, True, marks=pytest.mark.nightly),
-        pytest.param("after_a_fault", 1, 2, True, marks=pytest.mark.nightly),
+        ("copy", 1),
+        ("private", 0),
+        pytest.param("exists", 1, marks=pytest.mark.nightly),
+        pytest.param("after_a_fault", 1, marks=pytest.mark.nightly),
     ],
 )
-def test_a_scripted_test_sees_a_nodes_file_only_if_it_needs_to(project, name, code, starts, is_named):
+def test_a_scripted_test_that_misses_a_nodes_file_fails_with_a_hint(project, name, code):
     done = run([*PYTEST, f"test_own.py::test_{name}"], project)
-    assert (done.returncode, count_starts(project)) == (code, starts), done.stdout
-    assert ("--share=run:/tmp" in done.stdout) == is_named
-    assert f"1 {'failed' if code else 'passed'} in" in done.stdout
+    assert (done.returncode, "--share=run:/tmp" in done.stdout) == (code, code == 1), done.stdout
 
 
 def hold(node, name, kind="file", was_read=False, is_wanted=False):
@@ -300,11 +274,10 @@ def hold(node, name, kind="file", was_read=False, is_wanted=False):
         ("a:B", [hold("n1", "/tmp/a.sock", "channel")], "linearizable", None),
         ("a:B", [hold("n1", "/tmp/a", "channel"), hold("n2", "/tmp/a", "channel")], "setup", None),
         ("a:B", [hold("n1", "/tmp/a", was_read=True), hold("n2", "/tmp/b", was_read=True)], "setup", None),
-        ("postgres", [hold("n1", "/tmp/a.sock", "channel")], "setup", None),
     ],
 )
 def test_the_evidence_must_fit_the_failure(system, entries, failure, share):
     spec = {"seed": 1, "world": "netns", "workload": "set", "nemesis": "none", "rate": 1, "time_limit": 1}
     facts = {"name": "", "started": "", "command": [], "promise": "", "marks": [], "nodes": ["n1", "n2"]}
-    need = find_shared_need(store.TestRecord(system=system, **spec, **facts), entries, {failure})
-    assert (need and need.share) == (share and (share,))
+    hint = explain_failures(store.TestRecord(system=system, **spec, **facts), entries, {failure})
+    assert hint.partition("--share=")[2] == (share or "")
