@@ -3,6 +3,10 @@
 The five source directories are at the top of the repository and install as subpackages of `splitbrain`. A
 clone reaches them through symlinks in `splitbrain/`. The build never reads those links, because a ZIP archive
 or a checkout on Windows turns them into text files.
+
+An editable install puts `.editable/` on `sys.path`, which holds only a link to `splitbrain/`. The clone
+itself would also make `harness` and `tests` importable, and editors cannot follow the import hook that
+setuptools would install instead.
 """
 
 from __future__ import annotations
@@ -10,14 +14,14 @@ from __future__ import annotations
 import os
 import shutil
 from pathlib import Path
-from typing import ClassVar
 
-from setuptools import Command, setup
+from setuptools import setup
 from setuptools.command.build import build
+from setuptools.command.editable_wheel import editable_wheel
 from setuptools.errors import FileError
 
 DIRECTORIES = ("checkers", "harness", "impl", "nemesis", "workloads")
-STARTUP_FILE = "splitbrain/_compat/splitbrain-compat.pth"
+EDITABLE_ROOT = ".editable"
 
 
 def find_packages() -> list[str]:
@@ -37,11 +41,12 @@ def find_packages() -> list[str]:
 
 def restore_links() -> None:
     """Create the symlinks that an editable install needs and that an archive lost."""
-    for name in DIRECTORIES:
-        link, target = Path("splitbrain", name), f"../{name}"
+    for link in (Path(EDITABLE_ROOT, "splitbrain"), *(Path("splitbrain", name) for name in DIRECTORIES)):
+        target = f"../{link.name}"
         if link.is_symlink():
             continue
         try:
+            link.parent.mkdir(exist_ok=True)
             if link.is_file() and link.read_bytes() == target.encode():
                 link.unlink()
             link.symlink_to(target, target_is_directory=True)
@@ -51,30 +56,19 @@ def restore_links() -> None:
             ) from None
 
 
-class Prepare(Command):
-    """The first step of every wheel. Unlike those of `build_py`, its errors also stop an editable install."""
-
-    editable_mode = False
-
-    def initialize_options(self) -> None: ...
-
-    def finalize_options(self) -> None: ...
-
-    def run(self) -> None:
-        if self.editable_mode:
-            restore_links()
-            wheel_root = Path(self.get_finalized_command("install").install_lib)
-        else:
-            wheel_root = Path(self.get_finalized_command("build").build_lib)
-            # setuptools would pack what an earlier build left there, also modules that have moved since.
-            if (earlier := wheel_root / "splitbrain").exists():
-                shutil.rmtree(earlier)
-        wheel_root.mkdir(parents=True, exist_ok=True)
-        shutil.copy(STARTUP_FILE, wheel_root)
+class EditableWheel(editable_wheel):
+    def finalize_options(self) -> None:
+        restore_links()
+        self.distribution.package_dir = {"": EDITABLE_ROOT}  # for this layout, setuptools writes a plain path
+        super().finalize_options()
 
 
 class Build(build):
-    sub_commands: ClassVar = [("prepare", None), *build.sub_commands]
+    def run(self) -> None:
+        # setuptools would pack what an earlier build left there, also modules that have moved since.
+        if (earlier := Path(self.build_lib, "splitbrain")).exists():
+            shutil.rmtree(earlier)
+        super().run()
 
 
 # pytest takes metadata at the top of a clone for an installed plugin whose packages are `harness` and so on,
@@ -88,5 +82,5 @@ setup(
     package_dir={f"splitbrain.{name}": name for name in DIRECTORIES},
     package_data={"": ["*"]},
     exclude_package_data={"splitbrain": list(DIRECTORIES)},
-    cmdclass={"build": Build, "prepare": Prepare},
+    cmdclass={"build": Build, "editable_wheel": EditableWheel},
 )

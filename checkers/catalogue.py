@@ -34,8 +34,6 @@ __all__ = [
     "NAMES",
     "REGISTERS",
     "build_checker_by_name",
-    "checker_named",
-    "holding",
     "validate_initial_option",
 ]
 
@@ -235,8 +233,3 @@ def _parse_numbers(argument: str, names: str) -> list[float]:
     if not least <= len(numbers) <= names.count(",") + 1:
         raise ValueError(f"what follows the colon must be {names}, not {argument!r}")
     return numbers
-
-
-# Earlier names.
-holding = validate_initial_option
-checker_named = build_checker_by_name

@@ -102,12 +102,3 @@ def _restore_original_event_indices(evidence: Evidence, order: Order) -> Evidenc
         operations=sorted(int(order[event]) for event in evidence.operations),
         accused=None if evidence.accused is None else int(order[evidence.accused]),
     )
-
-
-settled = confirm_in_any_order
-"""The earlier name of `confirm_in_any_order`."""
-
-
-# Earlier names.
-Found = HasValidity
-CoarseClocks = TiedTimestampWrapper

@@ -455,7 +455,3 @@ class _QueueHistory:
                 "operations": [self._describe_operation(row) for row in rows],
             },
         )
-
-
-# Earlier names.
-delivery = build_delivery_checker

@@ -600,7 +600,3 @@ def _merge_fault_intervals(effective: Sequence[Fault]) -> list[tuple[int, int]]:
         else:
             found.append((fault.begin_ns, fault.end_ns))
     return found
-
-
-# The names of earlier releases.
-Faults = FaultEffectiveness

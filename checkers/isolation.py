@@ -85,9 +85,6 @@ class Isolation:
             models=models,
         )
 
-    # The names of earlier releases.
-    here = as_in_process_checker
-
 
 def _check_model(judge: Transactions | InProcessTransactions, model: str, history: History) -> Verdict:
     return replace(judge, consistency_models=(model,)).check(history)
@@ -119,7 +116,3 @@ def _check_stronger_models(
 def _select_weakest_models(names: set[str]) -> list[str]:
     """Return the weakest consistency models in `names`: those that imply none of the others."""
     return sorted(one for one in names if not (names - {one}) & consistency.find_implied_models(one))
-
-
-# Earlier names.
-HERE_MAX = IN_PROCESS_MAX

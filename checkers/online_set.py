@@ -22,7 +22,6 @@ from dataclasses import dataclass, field
 from itertools import islice
 from typing import Any
 
-from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.values import from_hashable, make_hashable
 from splitbrain.harness.history import Op
@@ -41,7 +40,7 @@ class _SetState:
     """For each element that was read before its add was acknowledged, the index of the first such read."""
 
 
-class OnlineSetChecker(metaclass=KeepsOldNames):
+class OnlineSetChecker:
     """An online checker of grow-only sets: it receives one event at a time, while the test runs.
 
     It implements the protocol `online.OnlineChecker`. With `linearizable`, a read must contain every element
@@ -130,7 +129,3 @@ def _build_violation(op: Op, kind: str, why: str) -> Violation:
     by = f"process {op.process}" + (f" on {op.node}" if op.node else "")
     text = f"{kind.capitalize()}{where}, as the {op.f} of {by} ended as {op.type}: {why}."
     return Violation(event=op.index, kind=kind, summary=text, key=op.key)
-
-
-# Earlier names.
-SetFollower = OnlineSetChecker

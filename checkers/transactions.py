@@ -252,9 +252,6 @@ class Transactions:
             Verdict,
         )
 
-    # The names of earlier releases.
-    here = as_in_process_checker
-
 
 @dataclass(frozen=True, slots=True)
 class InProcessTransactions:
@@ -321,11 +318,3 @@ def _describe_cycle_step(step: dict[str, Any]) -> str:
     if step.get("key") is None:
         return str(step["type"])
     return f"key {step['key']}: {step.get('value')} before {step.get(_NEXT_VALUE_KEY)}"
-
-
-TransactionsHere = InProcessTransactions
-"""The earlier name of `InProcessTransactions`."""
-
-
-# Earlier names.
-PATIENCE = POLL_SECONDS

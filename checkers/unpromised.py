@@ -129,7 +129,3 @@ class CheckerAllowingUnacknowledgedWrites:
 
     def check(self, history: History) -> Verdict:
         return apply_terms(self.judge, Terms(durable_reads=False)).check(history)
-
-
-Hoped = Unpromised
-"""The earlier name of `Unpromised`."""

@@ -24,12 +24,10 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from splitbrain._compat.autoload import MARKER_HELP
-from splitbrain._compat.finder import forward_names
+from splitbrain._pytest_setup import MARKER_HELP
 from splitbrain.harness import assembly, registry
 from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.limits import InvalidSetting
-from splitbrain.harness.options import NIGHTLY as NIGHTLY  # pytest's import hook bypasses `_compat.finder`
 from splitbrain.harness.options import (
     REAL_WORLD,
     TABLE,
@@ -69,9 +67,6 @@ FIXTURE = "splitbrain_promise"
 _SHORT_NAME = "splitbrain-cluster"
 _WORKER_INPUT_KEY = "splitbrain"
 """The key of splitbrain's options in pytest-xdist's `workerinput`."""
-
-# pytest's import hook bypasses the one that forwards moved names.
-__getattr__ = forward_names(__name__)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -261,7 +256,7 @@ def _list_selected_workloads(options: RunOptions) -> list[str]:
 
     asked = options.workload
     if asked is not None:
-        return workloads.named(asked)
+        return workloads.parse_workload_names(asked)
     if (description := resolve.read_system_file(options)) is not None:
         return list(description.promises or workloads.DEFAULT)
     with suppress(registry.UnknownName):  # `_check_options` reports it

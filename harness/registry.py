@@ -21,7 +21,6 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
-from splitbrain._compat.renamed import LATER_SYSTEM_ATTRIBUTES, accept_old_names, get_renamed_methods
 from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.faults.names import suggest_kind
 from splitbrain.harness.systems import System, declared
@@ -51,6 +50,26 @@ SYSTEMS: Mapping[str, str] = {
     "maelstrom": "splitbrain.harness.systems.maelstrom:Maelstrom",
     "memory": "splitbrain.harness.systems.memory:Memory",
 }
+
+LATER_SYSTEM_ATTRIBUTES = frozenset(
+    (
+        "accepts_other_settings",
+        "choices",
+        "default_nodes",
+        "default_workloads",
+        "failing_findings",
+        "ignored_findings",
+        "leadership",
+        "log_patterns",
+        "packages",
+        "ports",
+        "search_space",
+        "shrinking_operations",
+        "topologies",
+        "works_without_messages",
+    )
+)
+"""The attributes that `System` lacked in an earlier release. `harness.systems.declared` reads them."""
 
 _OPTIONAL = frozenset({"list_requirements", "acts_like", *LATER_SYSTEM_ATTRIBUTES})
 """Members that a class written for an earlier release lacks, if it does not inherit from the protocol."""
@@ -148,12 +167,11 @@ def instantiate_class_by_name(kind: str, name: str, table: Mapping[str, str], pr
             raise UnknownName(
                 f"{kind} {name!r} cannot be made without arguments: {describe_exception(error)}"
             ) from error
-        accept_old_names(made, protocol)
         members = {*protocol.__annotations__, *(n for n in vars(protocol) if not n.startswith("_"))}
         lacking = sorted(
             member for member in members if not hasattr(made, member) and member not in _OPTIONAL
         )
-    if lacking := [name for name in lacking if name not in get_renamed_methods(protocol)]:
+    if lacking:
         raise UnknownName(
             f"{kind} {name!r} lacks {', '.join(lacking)}: splitbrain.{protocol.__name__} documents each "
             "method, and its subclasses inherit the optional ones"
@@ -166,7 +184,6 @@ def has_protocol_methods(named: object, protocol: type) -> bool:
 
     The class is not instantiated.
     """
-    accept_old_names(named, protocol)
     methods = [n for n, member in vars(protocol).items() if inspect.isfunction(member) and n[0] != "_"]
     return inspect.isclass(named) and all(hasattr(named, method) for method in methods)
 

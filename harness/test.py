@@ -25,7 +25,6 @@ from typing import (
     runtime_checkable,
 )
 
-from splitbrain._compat.renamed import KeepsOldNames, accept_old_client_names, accept_old_names
 from splitbrain.harness.faults.active import ActiveFaults
 from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.faults.plan import PlannedFault
@@ -35,7 +34,7 @@ from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.systems import Options, Promise, System
 from splitbrain.harness.systems.lookups import LeaderLookup, LeaderLookupRecorder
-from splitbrain.harness.systems.support.keys import Below
+from splitbrain.harness.systems.support.keys import KeyPrefixClient
 from splitbrain.harness.verdict import Verdict, Violation
 from splitbrain.harness.worlds import (
     Cluster,
@@ -115,7 +114,7 @@ class Checker(Protocol):
         ...
 
 
-class OnlineChecker(Protocol, metaclass=KeepsOldNames):
+class OnlineChecker(Protocol):
     """An online checker, which sees each event during the run. See `checkers.linearizability.online`."""
 
     @property
@@ -201,7 +200,7 @@ def get_models(workload: object) -> Collection[str] | None:
     return models if _is_list_of(models, str) else None
 
 
-class Workload(WorkloadTraits, Protocol, metaclass=KeepsOldNames):
+class Workload(WorkloadTraits, Protocol):
     """The operations, clients and checkers that test one promise of a system.
 
     A subclass sets `name`, and implements `generator`, `make_probe_operation`, `open` and `checkers`. The
@@ -308,7 +307,7 @@ class Workload(WorkloadTraits, Protocol, metaclass=KeepsOldNames):
 
 
 @runtime_checkable
-class HasOnlineCheckers(Protocol, metaclass=KeepsOldNames):
+class HasOnlineCheckers(Protocol):
     """A workload that has online checkers, which can find a violation during the run."""
 
     def create_online_checkers(self, test: Test) -> Sequence[OnlineChecker]: ...
@@ -318,10 +317,7 @@ def get_online_checkers(test: Test) -> Sequence[OnlineChecker]:
     """Return the workload's online checkers; none if it can only be checked after the run."""
     if not isinstance(test.workload, HasOnlineCheckers):
         return ()
-    checkers = list(test.workload.create_online_checkers(test))
-    for checker in checkers:
-        accept_old_names(checker, OnlineChecker)
-    return checkers
+    return list(test.workload.create_online_checkers(test))
 
 
 @dataclass(frozen=True, slots=True)
@@ -355,10 +351,6 @@ class Environment:
     spared: frozenset[str] = frozenset()
     """The nodes that do not claim to survive this fault. It hits them only if the user names them."""
 
-    def __post_init__(self) -> None:
-        accept_old_names(self.cluster, Cluster)
-        accept_old_names(self.system, System)
-
     async def start(self, node: str) -> None:
         """Restart the node on its existing data, unless it runs or an active fault keeps it down.
 
@@ -386,8 +378,6 @@ class Environment:
     def options_for(self, node: str) -> Options:
         """Return the options to start the node with. They differ from the run's after an upgrade."""
         return self.changed.get(node, self.options)
-
-    runs = options_for  # the name of earlier releases
 
 
 @runtime_checkable
@@ -611,10 +601,6 @@ class Test:
     is_simulated: bool = False
     """Whether the run takes place in the simulator."""
 
-    def __post_init__(self) -> None:
-        accept_old_names(self.system, System)
-        accept_old_names(self.workload, Workload)
-
     @property
     def nodes(self) -> tuple[str, ...]:
         """The names of all nodes."""
@@ -654,14 +640,13 @@ class Test:
             client = await self.system.open_key_value_client(cluster, self.options, node)
         self.require_methods(client, *methods)
         return (
-            Below(f"splitbrain/{cluster.run_name}/", client)
+            KeyPrefixClient(f"splitbrain/{cluster.run_name}/", client)
             if isinstance(cluster, ClusterOfExistingNodes)
             else client
         )
 
     def require_methods(self, client: Any, *methods: str) -> None:
         """Raise SetupError unless the client has each of `methods` as a coroutine function."""
-        accept_old_client_names(client, methods)
         client_type = type(client)
         if lacking := ", ".join(f"`{name}`" for name in methods if getattr(client, name, None) is None):
             raise SetupError(
@@ -678,12 +663,6 @@ class Test:
                     f"`{name}` of {client_type.__name__} is not `async def`: create a blocking client "
                     "with `await cluster.create_client_in_network(...)`"
                 )
-
-    def demand(self, client: Any, *methods: str) -> None:
-        """Raise SetupError unless the client has each of `methods`. This is an older name of
-        `require_methods`.
-        """
-        self.require_methods(client, *methods)
 
     @property
     def promise(self) -> Promise | None:
@@ -729,15 +708,3 @@ class Test:
     def get_node_of_thread(self, thread: int) -> str:
         """Return the node that a client thread connects to."""
         return self.options.client_nodes[thread % len(self.options.client_nodes)]
-
-    # The names of earlier releases.
-    shaped_by = get_traffic_shaper_name
-    fresh = requires_fresh_reads
-    node = get_node_of_thread
-    kv = open_system_client
-    random = make_random_generator
-
-
-# The names of earlier releases.
-Mark = FaultChartStyle
-Follower = OnlineChecker

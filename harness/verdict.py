@@ -182,7 +182,3 @@ class Violation(msgspec.Struct, kw_only=True, frozen=True):
     summary: str
     """One sentence that explains the anomaly. The offline checker provides the full evidence."""
     key: int | str | None = None
-
-
-# The names of earlier releases.
-worst = pick_most_severe_validity

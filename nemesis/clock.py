@@ -160,7 +160,3 @@ def build_clock_package(
         generator=gen.any_of(schedule, readings) if "clock reading" in capabilities else schedule,
         colour="#386cb0",
     )
-
-
-# The name in earlier releases.
-clock = build_clock_package

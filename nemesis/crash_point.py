@@ -251,7 +251,3 @@ def build_crash_point_package(
         colour="#b2182b",
         label="crash point",
     )
-
-
-# The name in earlier releases.
-crash_point = build_crash_point_package

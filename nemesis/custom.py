@@ -221,7 +221,3 @@ def _build_package_of_user_kind(
 ) -> Package:
     package = build_simple_package(kind, nodes, timing, random, capabilities)
     return replace(package, nemesis=_UserKindAdapter(package.nemesis, kind), safety_only=kind.safety_only)
-
-
-# The name in earlier releases.
-factory = load_user_nemesis_factory

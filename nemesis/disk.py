@@ -146,8 +146,3 @@ def build_slow_disk_package(
         generator=schedule,
         colour="#666666",
     )
-
-
-# The names in earlier releases.
-broken_disk = build_broken_disk_package
-disk = build_slow_disk_package

@@ -148,7 +148,3 @@ def build_maintenance_package(
         generator=schedule_faults("maintenance", specifications, timing, random) if works else [],
         colour="#8073ac",
     )
-
-
-# The name in earlier releases.
-maintenance = build_maintenance_package

@@ -298,7 +298,3 @@ def build_membership_package(
         generator=schedule,
         colour="#17becf",
     )
-
-
-# The name in earlier releases.
-membership = build_membership_package

@@ -214,7 +214,7 @@ async def _resolve_links(environment: Environment, specification: Any) -> tuple[
             pair = random.sample(nodes, 2)
             return [link for link in everything if {*link} == {*pair}], {}
         case "between":
-            where = environment.options.datacenter
+            where = environment.options.get_datacenter_of
             return [
                 (sender, receiver) for sender, receiver in everything if where(sender) != where(receiver)
             ], {}
@@ -290,7 +290,3 @@ def _parse_network_fault_spec(text: str) -> dict[str, Any]:
         return {"target": text, **parse_link_parameters(text)}
     except ValueError as error:
         raise UnknownTarget(f"{text}: {error}") from error
-
-
-# The name in earlier releases.
-network = build_network_package

@@ -206,7 +206,3 @@ def _add_partitions_of_next_leader(schedule: Sequence[Operation], leader_seconds
 
 _LEAST_NODES = {SUCCESSION: 3, "minority": 3, "majorities-ring": 3, "bridge": 3}
 """The number of nodes below which a target would cut nothing."""
-
-
-# The name in earlier releases.
-partition = build_partition_package

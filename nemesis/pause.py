@@ -141,7 +141,3 @@ def build_pause_package(
         else schedule_faults("pause", offered, timing, random),
         colour="#e69f00",
     )
-
-
-# The name in earlier releases.
-pause = build_pause_package

@@ -129,7 +129,3 @@ def _draw_targets(name: str, nodes: int, capabilities: frozenset[str], seed: int
     if name == "membership" and "identity" in capabilities and nodes >= 3 and random.random() < HARSH_CHANGES:
         return tuple(membership.ONLY_BY_NAME)
     return ()
-
-
-# The name in earlier releases.
-swarm = build_swarm_package

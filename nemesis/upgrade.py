@@ -102,7 +102,3 @@ def build_upgrade_package(
         generator=schedule_faults("upgrade", possible, timing, random, always="all"),
         colour="#01665e",
     )
-
-
-# The name in earlier releases.
-upgrade = build_upgrade_package

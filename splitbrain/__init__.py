@@ -20,11 +20,11 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from splitbrain._compat import finder as _finder
+from splitbrain import _pytest_setup
 
-_finder.install()
+_pytest_setup.stop_assertion_rewriting()
 
-__version__ = "0.7.0"
+__version__ = "0.8.0"
 
 ROOT = Path(__file__).resolve().parents[1]
 """The directory that must be on `sys.path` for a process to import this package."""
@@ -33,7 +33,6 @@ __all__ = (
     "ANY",
     "IMPOSSIBLE",
     "KV",
-    "Announcing",
     "AvailabilityPromise",
     "Checker",
     "Client",
@@ -56,10 +55,8 @@ __all__ = (
     "History",
     "HttpClient",
     "Indeterminate",
-    "Interactive",
     "InteractiveTransactions",
     "Leases",
-    "Locating",
     "Locking",
     "LogPatterns",
     "Maintainable",
@@ -67,11 +64,9 @@ __all__ = (
     "Model",
     "ModelWorkload",
     "Nemesis",
-    "Numbering",
     "Observed",
     "OneShotTransactions",
     "Op",
-    "Operated",
     "Operation",
     "OperationsRecover",
     "Options",
@@ -81,7 +76,6 @@ __all__ = (
     "Publishing",
     "Queueing",
     "RangeOperations",
-    "Ranges",
     "Reconfigurable",
     "Refused",
     "Renamable",
@@ -93,7 +87,6 @@ __all__ = (
     "Semaphores",
     "Setting",
     "SetupError",
-    "Sharing",
     "Source",
     "StateMachine",
     "StaysAvailable",
@@ -106,10 +99,8 @@ __all__ = (
     "UniqueIds",
     "Unsettled",
     "Verdict",
-    "Versioned",
     "VersionedValue",
     "Watching",
-    "Whole",
     "Workload",
     "WorkloadProfile",
     "WritesAreSeen",
@@ -131,14 +122,13 @@ if TYPE_CHECKING:
     from splitbrain.harness.errors import ErrorCode
     from splitbrain.harness.faults.kinds.base import FaultKind
     from splitbrain.harness.generator import Operation, Source
-    from splitbrain.harness.history import History, Op, Versioned, VersionedValue
+    from splitbrain.harness.history import History, Op, VersionedValue
     from splitbrain.harness.scripted.cluster import ScriptedCluster
     from splitbrain.harness.standalone import start_cluster
     from splitbrain.harness.systems import (
         AvailabilityPromise,
         Exemption,
         Maintainable,
-        Operated,
         Options,
         Promise,
         Reconfigurable,
@@ -151,7 +141,6 @@ if TYPE_CHECKING:
     )
     from splitbrain.harness.systems.clients import (
         KV,
-        Announcing,
         Collections,
         Counting,
         DatacenterFailover,
@@ -163,27 +152,21 @@ if TYPE_CHECKING:
         Events,
         GroupStreaming,
         Indeterminate,
-        Interactive,
         InteractiveTransactions,
         Leases,
-        Locating,
         Locking,
-        Numbering,
         OneShotTransactions,
         Permissions,
         Queueing,
         RangeOperations,
-        Ranges,
         Refused,
         Revisioned,
         Semaphores,
-        Sharing,
         Streaming,
         Transactional,
         TransactionalStreaming,
         UniqueIds,
         Watching,
-        Whole,
     )
     from splitbrain.harness.systems.lifecycle import ManagingObjects
     from splitbrain.harness.systems.log_patterns import LogPatterns
@@ -211,10 +194,9 @@ else:
         "checkers.state_machine.responses": ("ANY",),
         "harness": ("generator",),
         "harness.generator": ("Operation", "Source"),
-        "harness.history": ("History", "Op", "Versioned", "VersionedValue"),
+        "harness.history": ("History", "Op", "VersionedValue"),
         "harness.systems": (
             "Maintainable",
-            "Operated",
             "Options",
             "Promise",
             "Exemption",

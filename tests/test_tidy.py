@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.kernels.sources import SOURCES, needed
+from splitbrain.harness.kernels.sources import SOURCES, find_transitive_imports
 
 ROOT = Path(__file__).parents[1]
 
@@ -215,7 +215,7 @@ def test_kernels_are_kept_by_all_sources_that_they_may_import() -> None:
 def test_what_kernels_are_compiled_from_is_found_as_python_finds_it() -> None:
     """By a pattern, since each process looks that has kernels."""
     texts = {name_of(path): path.read_text() for path in python_files() if name_of(path).startswith(SOURCES)}
-    found = needed(texts)
+    found = find_transitive_imports(texts)
     assert found and len(found) < len(texts)
     for name in found:
         for _, module in imports_of(ROOT / name):

@@ -62,7 +62,3 @@ def parse_workload_names(names: str) -> list[str]:
     """Return the names in a comma-separated `--workload` value, in order. `all` stands for the whole
     registry."""
     return list(get_workload_class_paths()) if names == "all" else [name.strip() for name in names.split(",")]
-
-
-# The name in earlier releases.
-named = parse_workload_names

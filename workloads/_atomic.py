@@ -14,7 +14,6 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from typing import Any, Protocol
 
-from splitbrain._compat.renamed import accept_old_client_names
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.systems.clients import (
     Disconnected,
@@ -59,7 +58,6 @@ async def open_atomic_client(test: Test, cluster: Cluster, node: str) -> AtomicC
     """Open a client of the node, and wrap it in the matching `AtomicClient` adapter. Raises SetupError if the
     client does not support transactions."""
     client = await test.open_system_client(cluster, node)
-    accept_old_client_names(client, ["execute_one_shot_transaction"])
     if hasattr(client, "execute_one_shot_transaction"):
         return OneShotAtomicClient(client)
     if hasattr(client, "begin"):

@@ -98,7 +98,3 @@ class _RoundsUntilAgreement(msgspec.Struct, frozen=True):
         is_new = event.type == "ok" and event.value not in self.results
         results = (*self.results, event.value) if is_new else self.results
         return msgspec.structs.replace(self, current=self.current.update(context, event), results=results)
-
-
-# The name in earlier releases.
-once_settled = read_after_staleness_bound

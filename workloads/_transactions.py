@@ -139,8 +139,3 @@ class TransactionGenerator(msgspec.Struct, frozen=True):
         return TransactionGenerator(
             self.write, (*self.keys[:key_index], one, *self.keys[key_index + 1 :]), made, retired
         )
-
-
-# The names in earlier releases.
-operations = create_transaction_generator
-Operations = TransactionGenerator

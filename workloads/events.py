@@ -14,7 +14,7 @@ from typing import Any
 
 from splitbrain.checkers.evidence.requirement import Requirement
 from splitbrain.checkers.evidence.visibility import Access, WritesAreSeen
-from splitbrain.checkers.membership.rumours import Rumours
+from splitbrain.checkers.membership.rumours import UserEvents
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.history import Op
@@ -78,7 +78,7 @@ class Events(Workload):
         return [WritesAreSeen(_list_accesses, after_heal=False)]
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        return Rumours(
+        return UserEvents(
             *_get_dissemination_bound(test), test.nodes, _get_recovery_bound_seconds(test)
         ), *build_common_checkers(test)
 

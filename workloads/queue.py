@@ -13,7 +13,7 @@ from typing import Any, get_args
 
 import msgspec
 
-from splitbrain.checkers.delivery import Guarantee, Order, delivery
+from splitbrain.checkers.delivery import Guarantee, Order, build_delivery_checker
 from splitbrain.checkers.evidence.final_reads import LastReadsAreComplete
 from splitbrain.checkers.evidence.operations import OperationsRecover
 from splitbrain.checkers.evidence.requirement import Requirement
@@ -79,9 +79,8 @@ class Queue(Workload):
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         model = (test.promise and test.promise.model) or "at-least-once"
-        return Linearizable("queue") if model == "linearizable" else delivery(model), *build_common_checkers(
-            test
-        )
+        checker = Linearizable("queue") if model == "linearizable" else build_delivery_checker(model)
+        return checker, *build_common_checkers(test)
 
 
 def _generate_operations(backlog_max: float) -> Iterator[Operation]:

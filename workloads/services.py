@@ -20,7 +20,7 @@ from splitbrain.checkers.evidence.requirement import Requirement
 from splitbrain.checkers.evidence.visibility import Access, WritesAreSeen
 from splitbrain.checkers.membership.discovery import Discovery
 from splitbrain.checkers.membership.indexes import LookupIndexes
-from splitbrain.checkers.unpromised import Hoped
+from splitbrain.checkers.unpromised import Unpromised
 from splitbrain.harness.faults.kinds import get_fault_kind
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step, reserve
 from splitbrain.harness.history import Op
@@ -100,7 +100,7 @@ class Services(Workload):
             fresh=fresh, nodes=list_servers_with_monotonic_reads(test), required=False
         )
         if test.promise is not None and test.promise.model == "eventual":  # its indexes have no order
-            indexes = Hoped(LookupIndexes(required=False))
+            indexes = Unpromised(LookupIndexes(required=False))
         return (
             Discovery(
                 get_discovery_bound_seconds(test),

@@ -256,7 +256,3 @@ def list_event_indices(history: History, rows: list[int]) -> list[int]:
     operations = history.operations
     both = {int(column[row]) for row in rows for column in (operations.invoke, operations.complete)}
     return sorted(both - {-1})
-
-
-# Earlier names.
-describe = describe_operation

@@ -113,7 +113,3 @@ def select_register_operations(
         trouble, row[:size], kind[:size], key_of[:size], observed[:size], written[:size], start[:size],
         finish[:size], total,
     )  # fmt: skip
-
-
-# Earlier names.
-select = select_register_operations

@@ -74,7 +74,3 @@ def _normalize_floats(value: Any) -> Any:
     if isinstance(value, dict):
         return {_normalize_floats(key): _normalize_floats(one) for key, one in value.items()}
     return value
-
-
-# Earlier names.
-FOUND_OUT = INFER_INITIAL

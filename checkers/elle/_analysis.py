@@ -144,10 +144,6 @@ class Analysis:
             provided.append(f"if a client outside the history wrote {_UNWRITTEN_VALUES}")
         return "; ".join(provided)
 
-    # The names of earlier releases.
-    verdict = to_verdict
-    broken = forbidden_anomalies_found
-
 
 def analyse_transactions(
     model_checker_class: type[BaseConsistencyModelChecker],

@@ -133,7 +133,3 @@ class BaseConsistencyModelChecker:
         return ModelCheckResult(
             {}, f"{model} has no rule of its own here, and no stronger model holds that has one"
         )
-
-    # Earlier names.
-    together = check_guarantees_together
-    of = check_model

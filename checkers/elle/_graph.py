@@ -372,7 +372,3 @@ def find_shortest_cycle(
             best = length + 1
             found = np.concatenate((np.array([i]), trace_path_edges(graph, start, destination)))
     return found, max(step_budget, 0)
-
-
-# Earlier names.
-shortest_cycle = find_shortest_cycle

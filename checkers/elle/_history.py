@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, ClassVar, NamedTuple, Protocol
 
-from splitbrain._compat.renamed import KeepsOldNames
-
 if TYPE_CHECKING:
     import numpy as np
     from numpy.typing import NDArray
@@ -28,7 +26,7 @@ class Write(NamedTuple):
     """The other transactions that read the write."""
 
 
-class HistoryWithDependencies(Protocol, metaclass=KeepsOldNames):
+class HistoryWithDependencies(Protocol):
     """A history of transactions together with the dependencies that were found between them.
 
     `lists.ListAppendHistory` and `registers.RwRegisterHistory` implement this protocol.

@@ -506,7 +506,3 @@ def sum_clock_rows(clocks: NDArray[np.int32]) -> NDArray[np.int64]:
         for c in range(clocks.shape[1]):
             sums[v] += clocks[v, c]
     return sums
-
-
-# Earlier names.
-Writers = WritersByKey

@@ -721,8 +721,3 @@ def find_last_observed_append(
         if append >= 0 and is_committed[lists.of[append]]:
             return int(append)
     return -1
-
-
-# Earlier names.
-version_orders = build_version_orders
-read_prefixes = check_reads_are_prefixes

@@ -10,12 +10,10 @@ from splitbrain.checkers.elle.transactions import Transactions, Workload
 __all__ = [
     "EVIDENCE_MAX",
     "Analysis",
-    "History",
     "HistoryWithDependencies",
     "Options",
     "analyse",
     "find_dependencies",
-    "history_of",
 ]
 
 
@@ -28,8 +26,3 @@ def analyse(transactions: Transactions, workload: Workload, options: Options | N
     from splitbrain.checkers.elle.decision import ConsistencyModelChecker  # Numba is slow to import
 
     return analyse_transactions(ConsistencyModelChecker, transactions, workload, options or Options())
-
-
-# Earlier names.
-history_of = find_dependencies
-History = HistoryWithDependencies

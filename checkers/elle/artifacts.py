@@ -88,9 +88,3 @@ def write_anomaly_artifacts(analysis: Analysis, directory: Path, picture_bytes_m
 def _format_case(case: AnomalyCase) -> str:
     """Return the summary of one example of an anomaly, with one sentence per line."""
     return case.summary.replace("; ", ";\n").replace(". T", ".\nT").replace(". So each", ".\nSo each")
-
-
-# Earlier names.
-as_elle = to_elle_json
-UNSURE = SEARCH_TIMEOUT
-write = write_anomaly_artifacts

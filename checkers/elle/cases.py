@@ -9,7 +9,6 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Protocol
 
-from splitbrain._compat.renamed import KeepsOldNames, accept_old_names
 from splitbrain.checkers._common import describe
 from splitbrain.checkers.elle import _findings
 from splitbrain.checkers.elle._findings import NAMES
@@ -64,11 +63,8 @@ class AnomalyCase:
             details=details,
         )
 
-    # Earlier names.
-    evidence = to_evidence
 
-
-class EdgeExplainer(Protocol, metaclass=KeepsOldNames):
+class EdgeExplainer(Protocol):
     """The protocol for explaining why one transaction precedes another."""
 
     @property
@@ -86,7 +82,6 @@ def build_cycle_case(
 
     `preface` is called with the transactions' names (T1, T2, ...), and returns the start of the summary.
     """
-    accept_old_names(explainer, EdgeExplainer)
     columns = explainer.transactions
     around = [step.transaction for step in cycle.steps]
     following = [*around[1:], around[0]]
@@ -308,11 +303,3 @@ _CASE_BUILDERS: dict[int, Callable[[_NonCycleAnomaly], AnomalyCase]] = {
     _findings.LOST_UPDATE: _build_lost_update_case,
     _findings.CYCLIC_VERSIONS: _build_cyclic_versions_case,
 }
-
-
-# Earlier names.
-of_cycle = build_cycle_case
-of_component = build_cyclic_component_case
-of_findings = build_non_cycle_cases
-Case = AnomalyCase
-Explainer = EdgeExplainer

@@ -288,12 +288,3 @@ def _invert_relation(graph: Mapping[str, tuple[str, ...]]) -> dict[str, tuple[st
 
 _IMPLIED_BY = _invert_relation(ANOMALY_IMPLIES)
 _STRONGER = _invert_relation(WEAKER)
-
-
-# Earlier names.
-model = canonicalize_model_name
-forbidden = find_forbidden_anomalies
-weaker = find_implied_models
-implied = find_implied_anomalies
-boundary = find_ruled_out_models
-UnknownName = UnknownModelOrAnomaly

@@ -398,17 +398,3 @@ def _rotate_cycle_to_earliest_transaction(steps: list[CycleStep]) -> Iterator[Cy
     at = min(range(len(steps)), key=lambda i: steps[i].transaction, default=0)
     yield from steps[at:]
     yield from steps[:at]
-
-
-around = normalize_cycle
-"""The earlier name of `normalize_cycle`."""
-
-
-# Earlier names.
-EASY = EASY_EFFORT_MAX
-type_of = format_cycle_anomaly_name
-inferable = list_anomalies_needing_write_order
-members = find_transactions_on_cycles
-find = find_cycles
-Step = CycleStep
-Cycles = CycleSearchResult

@@ -8,7 +8,7 @@ from __future__ import annotations
 from splitbrain.checkers.elle import prefix, rules
 from splitbrain.checkers.elle._decisions import HOLDS, BaseConsistencyModelChecker, ModelCheckResult
 
-__all__ = ["HOLDS", "ConsistencyModelChecker", "Decision", "Decisions", "ModelCheckResult"]
+__all__ = ["HOLDS", "ConsistencyModelChecker", "ModelCheckResult"]
 
 
 class ConsistencyModelChecker(BaseConsistencyModelChecker):
@@ -22,8 +22,3 @@ class ConsistencyModelChecker(BaseConsistencyModelChecker):
         if rules.RULES[model].method == "split transactions" and not self.acyclic:
             return ModelCheckResult(*prefix.find_violations(self.history))
         return super()._check_model_uncached(model)
-
-
-# Earlier names.
-Decisions = ConsistencyModelChecker
-Decision = ModelCheckResult

@@ -65,9 +65,6 @@ class Graph:
             np.concatenate([self.edge, other.edge]),
         )
 
-    # Earlier names.
-    only = select_edges
-
 
 def add_process_or_realtime_edges(
     graph: Graph, level: int, transactions: Transactions, happened: NDArray[np.bool_]
@@ -97,8 +94,3 @@ def add_process_or_realtime_edges(
             transactions.event_count, invoke, complete, nodes, source, target, edge
         )
     return graph.with_edges(Graph(count, nodes, source[:used], target[:used], edge[:used]))
-
-
-# Earlier names.
-with_order = add_process_or_realtime_edges
-highest_level = find_graph_level_for_anomalies

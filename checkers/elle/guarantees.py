@@ -31,7 +31,6 @@ from typing import Any, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain._compat.renamed import accept_old_names
 from splitbrain.checkers.elle import _graph, _guarantees, cycles
 from splitbrain.checkers.elle._guarantees import (
     FIRST,
@@ -81,7 +80,6 @@ def find_violations(
     Return {} if it does. Otherwise return {anomaly name: examples}. The anomaly is named after the first
     guarantee in `models`, even if only their combination is violated.
     """
-    accept_old_names(history, HistoryWithDependencies)
     anomaly = GUARANTEES[next(iter(models))].anomaly
     transactions = history.transactions
     if not len(transactions.kind):
@@ -133,7 +131,6 @@ def check_guarantees_across_keys(
     `find_model_implying_guarantees` returns. Return (violations, doubt). `violations` has examples by anomaly
     name. `doubt` says why the check was inconclusive, and is "" if it was conclusive.
     """
-    accept_old_names(history, HistoryWithDependencies)
     from splitbrain.checkers.elle import visibility
 
     model = find_model_implying_guarantees(models)
@@ -349,10 +346,3 @@ def _describe_micro_operation(transactions: Transactions, micro_op: int) -> str:
 
 def _decode_value(transactions: Transactions, micro_op: int) -> Any:
     return transactions.decode_value(int(transactions.value[micro_op]))
-
-
-# Earlier names.
-find = find_violations
-stronger = find_model_implying_guarantees
-across_keys = check_guarantees_across_keys
-unproven = explain_undecided_guarantees

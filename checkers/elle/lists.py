@@ -11,11 +11,10 @@ from typing import Any, ClassVar
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.checkers.elle import _findings, _graph, _list_views, _lists, cycles
 from splitbrain.checkers.elle._guarantees import ObservedVersions
 from splitbrain.checkers.elle._inference import ReadTable
-from splitbrain.checkers.elle._writes import build_duplicate_write_error, index_writes
+from splitbrain.checkers.elle._writes import index_writes
 from splitbrain.checkers.elle.cycles import CycleStep
 from splitbrain.checkers.elle.graph import KIND_NAMES, Graph, add_process_or_realtime_edges
 from splitbrain.checkers.elle.orders import Write, group_writes_by_key
@@ -31,7 +30,7 @@ from splitbrain.harness.history import OK
 
 
 @dataclass(frozen=True)
-class ListAppendHistory(metaclass=KeepsOldNames):
+class ListAppendHistory:
     """A list-append history with the dependencies between its transactions.
 
     Implements `_history.HistoryWithDependencies`.
@@ -164,12 +163,9 @@ class ListAppendHistory(metaclass=KeepsOldNames):
         """Return the dependency graph, with process order if `level` is 1, or real-time order if it is 2."""
         return add_process_or_realtime_edges(self.dependencies, level, self.transactions, self.happened)
 
-    # Earlier names.
-    of = from_transactions
-
 
 @dataclass(frozen=True)
-class ListAppendExplainer(metaclass=KeepsOldNames):
+class ListAppendExplainer:
     """Explains the dependencies between list-append transactions. Implements `cases.EdgeExplainer`."""
 
     history: ListAppendHistory
@@ -274,9 +270,3 @@ class ListAppendExplainer(metaclass=KeepsOldNames):
 
     def _decode_value(self, micro_op: int) -> Any:
         return self.transactions.decode_value(int(self.transactions.value[micro_op]))
-
-
-# Earlier names.
-appended_twice = build_duplicate_write_error
-ListAppend = ListAppendHistory
-ListReasons = ListAppendExplainer

@@ -34,7 +34,6 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain._compat.renamed import accept_old_names
 from splitbrain.checkers.elle import _graph, cycles, witness
 from splitbrain.checkers.elle._graph import KINDS, LINK, RW, SERIALIZABLE, WW
 from splitbrain.checkers.elle._history import HistoryWithDependencies
@@ -141,7 +140,6 @@ def find_anomalies(
     no order avoids. The history's known dependencies must have no forbidden cycle by themselves. Raises
     SearchLimitExceeded if the search gives up.
     """
-    accept_old_names(history, HistoryWithDependencies)
     found: dict[str, list[AnomalyCase]] = {}
     explained: list[tuple[int, int]] = []
     for level in reversed(range(len(LEVELS))):
@@ -249,7 +247,6 @@ def find_acyclic_transaction_order(
     process order to the dependencies, and 2 adds real-time order. Return None if there is no such order, or
     if the search gives up.
     """
-    accept_old_names(history, HistoryWithDependencies)
     search = _WriteOrderSearch(history.build_dependency_graph(level), family, level)
     if not search.is_acyclic():
         return None
@@ -553,7 +550,6 @@ def _build_cases(
 def _build_case(
     explainer: EdgeExplainer, cycle: CycleUnderAssumedWriteOrder, case_number: int, case_count: int
 ) -> AnomalyCase:
-    accept_old_names(explainer, EdgeExplainer)
     return build_cycle_case(
         _AssumedEdgeExplainer(explainer, cycle.supposed),
         cycle.cycle,
@@ -610,15 +606,3 @@ def _describe_assumption(
         for write in (assumption.first, assumption.second)
     )
     return f"{one} came before {other} in {transactions.keys[transactions.key[assumption.first.micro]]}"
-
-
-# Earlier names.
-SUPPOSED = ASSUMED
-UNSEEN = UNOBSERVED_ORDER
-TooLong = SearchLimitExceeded
-by_key = group_writes_by_key
-Supposition = AssumedWriteOrder
-Wrong = CycleUnderAssumedWriteOrder
-find = find_anomalies
-refute = refute_all_write_orders
-settle = find_acyclic_transaction_order

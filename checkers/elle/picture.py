@@ -188,7 +188,3 @@ def _draw_arrowheads() -> str:
         f'orient="auto-start-reverse"><polygon points="0,0 8,4 0,8" fill="{colour}"/></marker>'
         for edge, colour in _COLOURS.items()
     )
-
-
-# Earlier names.
-cycle_svg = draw_cycle_svg

@@ -12,7 +12,6 @@ from dataclasses import replace
 
 import numpy as np
 
-from splitbrain._compat.renamed import accept_old_names
 from splitbrain.checkers.elle._analysis import Options, analyse_transactions
 from splitbrain.checkers.elle._decisions import BaseConsistencyModelChecker
 from splitbrain.checkers.elle._history import HistoryWithDependencies
@@ -29,7 +28,6 @@ def find_violations(history: HistoryWithDependencies) -> tuple[dict[str, list[An
     Return (violations, doubt). `violations` has examples by anomaly name. `doubt` says why the check was
     inconclusive, and is "" if it was conclusive.
     """
-    accept_old_names(history, HistoryWithDependencies)
     workload: Workload = "list-append" if (history.transactions.kind == APPEND).any() else "rw-register"
     options = Options(("strong-session-serializable",), ())
     found = analyse_transactions(BaseConsistencyModelChecker, _split_transactions(history), workload, options)
@@ -79,7 +77,3 @@ def _map_case_to_original_transactions(transactions: Transactions, split_case: A
     who = "; ".join(f"{name}: {describe_transaction(transactions, one)}" for one, name in names.items())
     why = "in every commit order, one of them saw a transaction but missed an earlier one"
     return AnomalyCase(transactions, ANOMALY, f"{who}. So {why}", tuple(chosen))
-
-
-# Earlier names.
-find = find_violations

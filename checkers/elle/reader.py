@@ -9,10 +9,6 @@ from splitbrain.checkers.elle.transactions import Transactions, from_history
 from splitbrain.harness.history import formats
 from splitbrain.harness.history.records import ReadOptions
 
-PIECE_BYTES = 16 << 20
-SCAN_BYTES = 1 << 20
-"""Both sizes have no effect. They remain because earlier releases had them."""
-
 
 def read(
     path: str | Path, options: ReadOptions | None = None, warn: Callable[[str], None] = lambda warning: None

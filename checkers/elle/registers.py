@@ -12,7 +12,6 @@ from typing import Any, ClassVar, Literal
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.checkers.elle import _findings, _graph, _inference, _registers, cycles
 from splitbrain.checkers.elle._clocks import VectorClocks
 from splitbrain.checkers.elle._graph import CONSISTENT_VIEW, LINK, RW, SERIALIZABLE, WW
@@ -44,7 +43,7 @@ SUMS_MAX = 256
 
 
 @dataclass(frozen=True)
-class RwRegisterHistory(metaclass=KeepsOldNames):
+class RwRegisterHistory:
     """An rw-register history with the dependencies between its transactions. Implements
     `_history.HistoryWithDependencies`.
     """
@@ -234,10 +233,6 @@ class RwRegisterHistory(metaclass=KeepsOldNames):
     def make_edge_explainer(self) -> RwRegisterExplainer:
         return RwRegisterExplainer(self)
 
-    # Earlier names.
-    of = from_transactions
-    final_writes = find_final_writes
-
 
 @dataclass(frozen=True, slots=True)
 class InferenceRound:
@@ -355,9 +350,6 @@ class DependencyInference:
         self.graph = graph.with_edges(added)
         return True
 
-    # Earlier names.
-    close = infer_to_fixed_point
-
 
 _Rule = tuple[Literal["overwriters", "overwritten"], int]
 """A rule of `checkers.elle._inference`, and the kind of edge that it adds."""
@@ -418,7 +410,7 @@ PATH_SHOWN_MAX = 6
 """A longer path is summarized by its length."""
 
 
-class RwRegisterExplainer(metaclass=KeepsOldNames):
+class RwRegisterExplainer:
     """Explains the dependencies between rw-register transactions. Implements `cases.EdgeExplainer`."""
 
     def __init__(self, history: RwRegisterHistory) -> None:
@@ -563,11 +555,3 @@ class RwRegisterExplainer(metaclass=KeepsOldNames):
 
     def _decode_value(self, micro_op: int) -> Any:
         return self.transactions.decode_value_as_recorded(micro_op)
-
-
-# Earlier names.
-WAY_MAX = PATH_SHOWN_MAX
-Round = InferenceRound
-RwRegister = RwRegisterHistory
-Inference = DependencyInference
-RegisterReasons = RwRegisterExplainer

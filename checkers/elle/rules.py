@@ -199,11 +199,3 @@ def format_markdown_tables() -> str:
             ),
         ]
     )
-
-
-# Earlier names.
-weaker = iter_weaker_decidable_models
-stronger = iter_stronger_decidable_models
-page = format_markdown_tables
-Method = CheckMethodDescription
-Rule = ConsistencyModelEntry

@@ -34,10 +34,3 @@ class ReadSources:
         """Return two parallel arrays, the transaction and the key of each final write (`self.written`)."""
         of = np.searchsorted(transactions.begin, self.written, side="right") - 1
         return of.astype(np.int32), transactions.key[self.written]
-
-    # Earlier names.
-    writers = list_writers_and_keys
-
-
-# Earlier names.
-Seen = ReadSources

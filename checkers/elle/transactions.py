@@ -157,18 +157,6 @@ class Transactions:
         history file."""
         return BrokenHistory(self.source, self.line(event), why)
 
-    # Earlier names.
-    of_micro = find_owning_transaction
-    told = decode_value_as_recorded
-    told_list = decode_list_as_recorded
-    broken = build_error
-    name = decode_value
-    take = select
-    event = get_last_event_index
-    micro_operations = decode_micro_operations
-    events = event_count
-    writers = owning_transactions
-
 
 @pause_garbage_collection()
 def from_history(history: History) -> Transactions:
@@ -420,12 +408,3 @@ def _format_source_location(transactions: Transactions, micro_op: int) -> str:
 def _decode_micro_operation(transactions: Transactions, micro_op: int) -> list[Any]:
     transaction = transactions.find_owning_transaction(micro_op)
     return transactions.decode_micro_operations(transaction)[micro_op - int(transactions.begin[transaction])]
-
-
-spoken = strip_keyword_colons
-"""The earlier name of `strip_keyword_colons`."""
-
-
-# Earlier names.
-GONE = LACKS_INITIAL
-of_workload = validate_workload

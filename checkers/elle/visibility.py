@@ -31,7 +31,6 @@ from typing import Any, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain._compat.renamed import accept_old_names
 from splitbrain.checkers.elle import _graph, _inference, _visibility, cycles
 from splitbrain.checkers.elle._graph import KINDS, PROCESS, RW, WR, WW
 from splitbrain.checkers.elle._history import HistoryWithDependencies
@@ -73,7 +72,6 @@ def find_violations(history: HistoryWithDependencies, model: str) -> dict[str, l
 
     `model` must be a key of VISIBILITY_RULES. Raises WorkLimitExceeded.
     """
-    accept_old_names(history, HistoryWithDependencies)
     rule = VISIBILITY_RULES[model]
     graphs = _VisibilityGraphs(history, rule.sessions)
     commit_edges = rule.older(graphs)
@@ -87,7 +85,6 @@ def find_violations(history: HistoryWithDependencies, model: str) -> dict[str, l
     if not found:
         return {}
     edge_explainer = history.make_edge_explainer()
-    accept_old_names(edge_explainer, EdgeExplainer)
     explainer = _VisibilityExplainer(edge_explainer, graphs, commit_edges)
     level = int(rule.sessions)
     return {rule.anomaly: [build_cycle_case(explainer, Cycle(rule.anomaly, level, steps)) for steps in found]}
@@ -367,10 +364,3 @@ def _find_visibility_path(
         CycleStep(int(rows.origin[at]), int(rows.edge_types[at]), 0)
         for at in _graph.trace_path_edges(rows, visible_transaction, observer).tolist()
     ]
-
-
-# Earlier names.
-TooMany = WorkLimitExceeded
-Sight = VisibilityRule
-SIGHTS = VISIBILITY_RULES
-find = find_violations

@@ -19,7 +19,6 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain._compat.renamed import accept_old_names
 from splitbrain.checkers.elle import _execution, _graph, _inference
 from splitbrain.checkers.elle._graph import KINDS, RW, SERIALIZABLE, WW
 from splitbrain.checkers.elle._history import HistoryWithDependencies
@@ -85,7 +84,6 @@ def search_acyclic_order(
     guess. While that causes cycles, it calls `settle` to reorder the transactions around each cycle. It gives
     up after TRIES rounds. The result says whether it succeeded, and has the last order tried.
     """
-    accept_old_names(history, HistoryWithDependencies)
     turn = guess_serial_order(history, history.build_graph_for_guessing_serial_order(level))
     for number in range(TRIES):
         circles = _find_cycles_of_guessed_order(history, turn, family, level)
@@ -188,14 +186,3 @@ class _CyclesOfGuessedOrder:
             around[reads.writer[its_turn[reads.reader] & (reads.writer >= 0)]] = True
             done |= its_turn
             yield around, its_turn
-
-
-executed = guess_serial_order
-"""The earlier name of `guess_serial_order`."""
-
-
-# Earlier names.
-Settle = OrderFinder
-NEAR = NEIGHBOURHOOD_RADIUS
-Attempt = AcyclicOrderSearchResult
-explains = search_acyclic_order

@@ -90,12 +90,3 @@ def explain_process_or_realtime_edge(
         f"{names[one]} was over {format_event_time(transactions, over)}, before {names[other]} began "
         f"{format_event_time(transactions, begun)}"
     )
-
-
-# Earlier names.
-Names = TransactionNames
-moment = format_event_time
-Reason = EdgeExplanation
-value_text = format_transaction_value
-transaction_text = describe_transaction
-order_reason = explain_process_or_realtime_edge

@@ -166,7 +166,3 @@ def _format_state(state: Any) -> str:
     if isinstance(state, frozenset):
         return "{" + ", ".join(sorted(map(_format_state, state))) + "}"
     return describe.format_value_shortened(to_json_number(state) if isinstance(state, Fraction) else state)
-
-
-# Earlier names.
-picture = build_diagram

@@ -58,7 +58,3 @@ def rank_violations(
     if count > 1 and earliest not in chosen:
         chosen[-1] = earliest
     return [violations[place] for place in chosen]
-
-
-# Earlier names.
-Candidate = ViolationCandidate

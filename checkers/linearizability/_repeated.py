@@ -97,7 +97,3 @@ def build_stale_read_evidence(
             ),
         },
     )
-
-
-# Earlier names.
-evidence = build_stale_read_evidence

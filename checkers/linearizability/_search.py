@@ -50,7 +50,6 @@ __all__ = [
     "WRITE",
     "SearchProblem",
     "SearchResult",
-    "load",
     "precompile_search_functions",
     "search_for_linearization",
 ]
@@ -97,9 +96,6 @@ class SearchProblem:
     @property
     def read_only_mask(self) -> NDArray[np.bool_]:
         return np.isin(self.kind, (READ, FAILED_CAS, TABLE_READ_ONLY))
-
-    # Earlier names.
-    take = select_operations
 
 
 Verdict = Literal["linearizable", "not linearizable", "out of time", "out of memory"]
@@ -366,9 +362,3 @@ _VERDICTS: Mapping[int, Verdict] = {
 def _grow_array(array: NDArray[Any]) -> NDArray[Any]:
     """Return a copy of the array with twice the length."""
     return np.concatenate([array, np.empty_like(array)])
-
-
-# Earlier names.
-load = precompile_search_functions
-Problem = SearchProblem
-Result = SearchResult

@@ -467,7 +467,3 @@ def _assign_ids_to_distinct_operations(
         else:
             classes[i] = classes[slots[place]]
     return classes, count
-
-
-# Earlier names.
-Plan = SearchArrays

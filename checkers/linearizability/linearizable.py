@@ -722,7 +722,3 @@ def _build_search_evidence(
             **(drawn if len(shown) == len(involved) else {}),
         },
     )
-
-
-# Earlier names.
-register_problem = build_register_problem

@@ -30,7 +30,6 @@ from copy import copy
 from dataclasses import dataclass
 from typing import Any, ClassVar, Final, Self
 
-from splitbrain._compat.renamed import accept_old_names
 from splitbrain.checkers._common.decimals import has_excess_digits, is_number, to_exact_number
 from splitbrain.checkers._common.values import make_hashable
 from splitbrain.harness.history import History
@@ -66,9 +65,6 @@ class Call:
     def may_have_returned(self, value: Any) -> bool:
         """Return whether the call may have returned `value`: its result equals `value`, or is UNKNOWN."""
         return self.result is UNKNOWN or make_hashable(self.result) == make_hashable(value)
-
-    # Earlier names.
-    gave = may_have_returned
 
 
 class Model:
@@ -117,11 +113,6 @@ class Model:
         model = copy(self)
         object.__setattr__(model, "initial", self.make_state_from_value(value))
         return model
-
-    def __init_subclass__(cls, **keywords: Any) -> None:
-        # Not a metaclass, because a model may have a base with one of its own, such as `msgspec.Struct`.
-        super().__init_subclass__(**keywords)
-        accept_old_names(cls, Model)
 
 
 # --- Registers -----------------------------------------------------------------------------------------
@@ -583,7 +574,3 @@ def _require_pair_argument(call: Call, form: str) -> Any:
     if not isinstance(call.argument, list | tuple) or len(call.argument) != 2:
         raise ModelFailed(f"{call.f} takes {form}, not {call.argument!r}"[:200])
     return call.argument
-
-
-# The names of earlier releases.
-model_named = build_model_by_name

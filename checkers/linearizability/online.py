@@ -53,7 +53,6 @@ from __future__ import annotations
 from bisect import bisect_left
 from typing import Any, Final, Protocol
 
-from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.values import from_hashable, make_hashable
 from splitbrain.harness.history import Op
@@ -66,7 +65,7 @@ _FORGET_AFTER = 1024
 """The minimum number of writes between two passes that discard old versions."""
 
 
-class OnlineChecker(Protocol, metaclass=KeepsOldNames):
+class OnlineChecker(Protocol):
     """The protocol of an online checker, which receives the events of a run as they happen."""
 
     @property
@@ -207,7 +206,7 @@ class _RegisterState:
             del self.stairs[:below], self.firsts[:below]
 
 
-class OnlineRegisterChecker(metaclass=KeepsOldNames):
+class OnlineRegisterChecker:
     """An `OnlineChecker` of the linearizability of registers with read, write and cas."""
 
     name = "linearizable"
@@ -372,9 +371,6 @@ class OnlineRegisterChecker(metaclass=KeepsOldNames):
         self._written = 0
         self._forget_at = max(_FORGET_AFTER, self.stored_version_count)
 
-    # The names of earlier releases.
-    kept = stored_version_count
-
 
 def _format_value(version: _Version) -> str:
     return (
@@ -398,8 +394,3 @@ def _build_violation(op: Op, kind: str, why: str) -> Violation:
     by = f"process {op.process}" + (f" on {op.node}" if op.node else "")
     text = f"{kind.capitalize()}{where}, as the {op.f} of {by} ended as {op.type}: {why}."
     return Violation(event=op.index, kind=kind, summary=text, key=op.key)
-
-
-# Earlier names.
-Follower = OnlineChecker
-RegisterFollower = OnlineRegisterChecker

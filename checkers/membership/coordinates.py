@@ -29,7 +29,7 @@ import numpy as np
 
 from splitbrain.checkers._common.quantiles import compute_quantiles
 from splitbrain.checkers._common.time_bounds import NEEDS_RUNNING_NODES, build_lateness_excuse_details
-from splitbrain.harness.faults.timeline import faults, list_cluster_fault_states
+from splitbrain.harness.faults.timeline import list_cluster_fault_states, list_injected_faults
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Evidence, Verdict
 
@@ -115,7 +115,7 @@ class Coordinates:
     def _iter_judged_periods(self, history: History) -> Iterator[tuple[float, float]]:
         """Yield the beginning and the end of each period whose samples count, in nanoseconds."""
         states = list_cluster_fault_states(history)
-        delays = [fault for fault in faults(history) if fault.kind_definition.degrades_links]
+        delays = [fault for fault in list_injected_faults(history) if fault.kind_definition.degrades_links]
         for calm in (state for state in states if state.is_fault_free):
             if not calm.begin_ns:
                 yield 0, calm.end_ns

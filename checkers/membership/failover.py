@@ -62,9 +62,6 @@ class Datacenter:
         there = sum(node in component for node in self.nodes[: self.servers])
         return 2 * there > self.servers
 
-    # Earlier names.
-    is_reached = has_server_majority_in
-
 
 @dataclass(frozen=True, slots=True)
 class Failover:

@@ -141,7 +141,3 @@ class _LookupIndexCheck:
             key=key,
             details={"kind": kind},
         )
-
-
-# The names of earlier releases.
-Indexes = LookupIndexes

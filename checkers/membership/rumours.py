@@ -283,7 +283,3 @@ def _format_name(name: Any) -> str:
 
 def _format_time(op: Op) -> str:
     return f"{op.time / 1e9:.3f} s"
-
-
-Rumours = UserEvents
-"""The earlier name of `UserEvents`."""

@@ -425,8 +425,3 @@ def _extend_clock_along_cas_chain(
                 mine[other] = max(mine[other], its[other])
             author = writer[source]
             mine[session[author]] = max(mine[session[author]], position[author] + 1)
-
-
-# Earlier names.
-in_or_between_cycles = mark_vertices_in_or_between_cycles
-session_edges = build_session_edges

@@ -82,8 +82,3 @@ def _find_stale_reads_in_partition(
     reads = rows[(side < 0) & read]
     late: NDArray[np.int64] = reads[begun[reads] > acknowledged[operations.key[reads]]]
     return late
-
-
-# Earlier names.
-Chances = ForcedStaleReads
-chances = find_forced_stale_reads

@@ -152,9 +152,6 @@ class ServerIncarnations:
         life = self._restarts.get_process_generation(node, event)
         return None if life is None else (node, life)
 
-    # Earlier names.
-    of = find_incarnation
-
 
 def find_server_incarnation_per_operation(
     known: VersionHistory, nodes: Sequence[str]
@@ -261,9 +258,3 @@ class _EvidenceBuilder:
             key=describer.get_key(version),
             details={"kind": kind, "node": node, "operations": describer.describe_operations(operations)},
         )
-
-
-# Earlier names.
-Lives = ServerIncarnations
-lives = find_server_incarnation_per_operation
-Servers = ServerLocalReads

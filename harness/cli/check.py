@@ -253,7 +253,7 @@ def _find_histories(path: Path) -> list[Path]:
     """Return the runs or history files at a path, which may be a store."""
     if not path.is_dir() or (path / "history.jsonl").exists():
         return [path]
-    return files.runs_in(path) or [*path.glob("report.html")]
+    return files.find_runs(path) or [*path.glob("report.html")]
 
 
 def _build_checker(
@@ -265,7 +265,7 @@ def _build_checker(
     """
     from splitbrain.checkers._common.values import INFER_INITIAL
     from splitbrain.checkers.absent_results import AbsentResultWrapper
-    from splitbrain.checkers.catalogue import build_checker_by_name, holding
+    from splitbrain.checkers.catalogue import build_checker_by_name, validate_initial_option
     from splitbrain.checkers.coarse_clocks import TiedTimestampWrapper
     from splitbrain.checkers.linearizability.linearizable import Linearizable
     from splitbrain.checkers.linearizability.models import build_model_by_name
@@ -274,7 +274,7 @@ def _build_checker(
     initial = None if is_own_run else INFER_INITIAL
     if options.initial is not None:
         try:
-            initial = edn.value(options.initial)
+            initial = edn.parse_value(options.initial)
         except edn.EdnError as error:
             raise ValueError(
                 f"--initial={options.initial[:80]}: neither EDN nor JSON: {error.why}"
@@ -292,7 +292,7 @@ def _build_checker(
         checker = Linearizable(name, options.failed_cas, initial=initial)
     elif options.initial is not None:
         try:
-            holding(name, initial)
+            validate_initial_option(name, initial)
         except ValueError as error:
             raise ValueError(f"--initial={options.initial}: {error}") from error
     return AbsentResultWrapper(

@@ -222,7 +222,7 @@ def _build_sweep_plan(options: RunOptions) -> SweepPlan:
     validate.validate_options(options)
     if (unused := validate.explain_ignored_timing_option(options)) is not None:
         raise WrongOption(unused)
-    plan = SweepPlan.from_options(options, workloads.named(options.workload or ""))
+    plan = SweepPlan.from_options(options, workloads.parse_workload_names(options.workload or ""))
     refusals = {
         name: why
         for name in plan.workloads

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import msgspec
 
-from splitbrain._compat.renamed import accept_old_names
 from splitbrain.harness import store
 from splitbrain.harness.store import TestRecord
 from splitbrain.harness.systems.support import client_program
@@ -22,7 +21,6 @@ def find_missing_run_dependency(test: Test, world: World) -> str | None:
 
     Return None if nothing is missing.
     """
-    accept_old_names(world, World)
     missing = world.find_setup_problem()
     if missing is None and not world.foreign:  # on a remote node, a missing program shows at its start
         missing = test.system.find_setup_problem(test.options)

@@ -44,7 +44,7 @@ class CheckerWarmUpProcess:
         self._process: subprocess.Popen[bytes] | None = None
         built_in = [name for name in dict.fromkeys(workloads) if ":" not in name]
         missing = [name for name in [*built_in, _SEARCH] if not _get_warm_up_marker_path(name).exists()]
-        if not missing or not cache.keeps():
+        if not missing or not cache.is_cache_writable():
             return
         path = os.pathsep.join([str(ROOT), *filter(None, sys.path)])
         program = f"import runpy, time; time.sleep({delay_seconds}); "
@@ -85,7 +85,9 @@ def hold_compilation_lock_if_needed(workload: str) -> Iterator[None]:
 
     Without this lock, parallel trials on a new machine would all compile the same functions.
     """
-    is_cached = ":" in workload or _get_warm_up_marker_path(workload).exists() or not cache.keeps()
+    is_cached = (
+        ":" in workload or _get_warm_up_marker_path(workload).exists() or not cache.is_cache_writable()
+    )
     with nullcontext() if is_cached else _hold_compilation_lock("trials"):
         yield
 
@@ -99,7 +101,7 @@ def _kill_process_group(leader: int) -> None:
 
 
 def _get_warm_up_marker_path(workload: str) -> Path:
-    return cache.folder() / f"{workload}.done"
+    return cache.get_cache_directory() / f"{workload}.done"
 
 
 # --- The process ---------------------------------------------------------------------------------------
@@ -114,7 +116,7 @@ def _main(workloads: Sequence[str]) -> None:
     if hasattr(os, "nice") and not hasattr(os, "SCHED_IDLE"):
         os.nice(19)
     dispatch.disable_interpreter()
-    cache.folder().mkdir(parents=True, exist_ok=True)
+    cache.get_cache_directory().mkdir(parents=True, exist_ok=True)
     for workload in workloads:
         with _hold_compilation_lock(workload):
             if not _get_warm_up_marker_path(workload).exists():
@@ -143,7 +145,7 @@ def _hold_compilation_lock(workload: str) -> Iterator[None]:
     except ImportError:
         yield
         return
-    with (cache.folder() / f"{workload}.lock").open("w") as file:
+    with (cache.get_cache_directory() / f"{workload}.lock").open("w") as file:
         fcntl.flock(file, fcntl.LOCK_EX)
         yield
 

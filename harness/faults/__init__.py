@@ -4,10 +4,3 @@
 `FaultRecord`, from which `timeline` derives the cluster's state. `places` names the system calls, requests
 and log lines at which a hunt aims later faults.
 """
-
-from typing import TYPE_CHECKING
-
-from splitbrain._compat.finder import forward_names
-
-if not TYPE_CHECKING:
-    __getattr__ = forward_names(__name__)

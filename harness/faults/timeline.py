@@ -533,8 +533,3 @@ class NodeRestartTimeline:
             return None
         replaced = sum(one < event for one in self._replaced.get(node, ()))
         return replaced + sum(end < event for _, end in self._unseen)
-
-
-# Earlier names.
-TOLD_LATER = STOP_FIELDS
-faults = list_injected_faults

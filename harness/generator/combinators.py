@@ -377,8 +377,3 @@ def validate(source: Source) -> Generator:
     `splitbrain.generator` lists the rules. The run loop validates every generator.
     """
     return _ValidatingGenerator(to_generator(source))
-
-
-# Earlier names.
-f_map = rename_operations
-keyed = with_own_random_stream

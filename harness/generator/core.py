@@ -126,9 +126,6 @@ class RandomStreams:
         self._stream.seek(base + position)
         return self._stream
 
-    # The names of earlier releases.
-    at = seek_stream
-
 
 class Context(msgspec.Struct, frozen=True, gc=False):
     """The state of the run as a generator sees it: the time, the threads, and a source of randomness."""
@@ -264,18 +261,6 @@ class Context(msgspec.Struct, frozen=True, gc=False):
                 free &= free - 1
                 skipped -= 1
         return self.processes[(free & -free).bit_length() - 1]
-
-    # The names of earlier releases.
-    at = with_time
-    narrow = restrict_to_threads
-    using = with_random_stream
-    busy = with_thread_busy
-    freed = with_thread_free
-    crashed = with_new_process
-    bit = get_thread_bit
-    thread = get_thread_of_process
-    names = iter_threads_in_mask
-    some_free_process = choose_free_process
 
 
 class Generator(Protocol):
@@ -562,9 +547,3 @@ def update_generators(sources: tuple[Generator, ...], context: Context, event: O
         if updated is not source:
             sources = replace_generator_at(sources, index, updated)
     return sources
-
-
-# Earlier names.
-fill = fill_in_process_and_time
-lift = to_generator
-Streams = RandomStreams

@@ -41,7 +41,6 @@ from splitbrain.harness.history.op import (
     BrokenHistory,
     Op,
     OpType,
-    Versioned,
     VersionedValue,
     encode,
 )
@@ -65,7 +64,6 @@ __all__ = [
     "OpType",
     "Operations",
     "Values",
-    "Versioned",
     "VersionedValue",
     "encode",
 ]

@@ -149,7 +149,3 @@ class AutoNumberingDict(dict[_Value, int]):
     def __missing__(self, value: _Value) -> int:
         self[value] = code = len(self)
         return code
-
-
-# Earlier names.
-Codes = AutoNumberingDict

@@ -378,7 +378,3 @@ def dumps(value: Any) -> str:
     if isinstance(value, list | tuple):
         return "[" + " ".join(map(dumps, value)) + "]"
     raise TypeError(f"no EDN for {type(value).__name__}: {value!r}")
-
-
-# Earlier names.
-value = parse_value

@@ -293,8 +293,3 @@ def decode_text(path: Path, data: bytes, notes: list[str] | None = None) -> str:
             raise BrokenHistory(path, line, f"not UTF-8 ({error.reason}): save the file as UTF-8") from error
         notes.append(f"{path}:{line}: not UTF-8; the file is read as Latin-1")
         return data.decode("latin-1")
-
-
-# Earlier names.
-runs_in = find_runs
-Unpacked = GzipReader

@@ -59,7 +59,6 @@ __all__ = [
     "ReadOptions",
     "detect_format",
     "open_decompressed",
-    "opened",
     "read",
     "read_with_options",
     "write_edn",
@@ -328,7 +327,3 @@ def _copy_written_values_to_invocations(history: History) -> History:
         by_time=history.by_time,
         absent_results=history.absent_results,
     )
-
-
-# Earlier names.
-opened = open_decompressed

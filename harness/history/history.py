@@ -353,8 +353,3 @@ class History:
         position, reason = min(found)
         op = self.ops[position]
         return position, f"{reason} (index {op.index}, process {op.process}, {op.type} {op.f})"
-
-    # The names of earlier releases.
-    line = get_line_number
-    in_order = copy_with_events_reordered
-    values_at = list_event_values

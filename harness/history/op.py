@@ -157,8 +157,3 @@ class BrokenHistory(Exception):
         self.line = line
         """The line number, from 1. For a history built in memory, the event's position from 1."""
         self.why = why
-
-
-# Earlier names.
-Versioned = VersionedValue
-NotAnEvent = InvalidEventLine

@@ -34,10 +34,3 @@ These modules read the periods of `checkers.service_account`:
     harness.run.starvation       decides whether saturated processors can explain an outage
     harness.report.outage_story  names an outage's fault, its end and the nodes' last log lines
 """
-
-from typing import TYPE_CHECKING
-
-from splitbrain._compat.finder import forward_names
-
-if not TYPE_CHECKING:
-    __getattr__ = forward_names(__name__)

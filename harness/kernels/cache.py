@@ -35,7 +35,7 @@ from numba.core.caching import _Cache
 
 from splitbrain.harness.kernels import sources
 from splitbrain.harness.kernels.location import get_cache_root
-from splitbrain.harness.kernels.timing import COMPILATION, COMPILING_MESSAGE, OVERHEAD, CompilationTimeTracker
+from splitbrain.harness.kernels.timing import COMPILATION, OVERHEAD, CompilationTimeTracker
 
 _STATES_KEPT = 8
 """The number of cache directories to keep, most recently used first. Each is for one `_STATE`."""
@@ -180,11 +180,3 @@ def create_dispatcher(function: Callable[..., Any], *, cache: bool, nogil: bool)
 
 event.Listener.register(CompilationTimeTracker)
 event.register("numba:compile", COMPILATION)  # type: ignore[no-untyped-call]
-
-
-# Earlier names.
-TOLD = COMPILING_MESSAGE
-HEARD = COMPILATION
-folder = get_cache_directory
-keeps = is_cache_writable
-done = count_compiled_kernels

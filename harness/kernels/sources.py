@@ -103,7 +103,3 @@ def find_transitive_imports(source_by_path: Mapping[str, str], roots: Sequence[s
                     path = imported.replace(".", "/")
                     left += {f"{path}.py", f"{path}/__init__.py"} & source_by_path.keys()
     return found
-
-
-# Earlier names.
-needed = find_transitive_imports

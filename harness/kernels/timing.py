@@ -99,9 +99,6 @@ class CompilationTimeTracker:
         else:
             self.on_end(event)
 
-    # Earlier names.
-    waits = is_compiling
-
 
 COMPILATION = CompilationTimeTracker()
 """The compilation listener of this process."""

@@ -6,10 +6,3 @@ requirements have their evidence, and `watch` keeps sending operations while an 
 `checking` runs the checkers. A client library that opens its own sockets runs in a process inside the world,
 behind a proxy.
 """
-
-from typing import TYPE_CHECKING
-
-from splitbrain._compat.finder import forward_names
-
-if not TYPE_CHECKING:
-    __getattr__ = forward_names(__name__)

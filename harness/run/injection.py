@@ -17,11 +17,11 @@ from splitbrain.harness.faults.timeline import (
     PLANNED,
     SPARED_SERVICES,
     collect_fault_names,
-    faults,
     find_last_heal_time_ns,
     is_fault_operation,
     is_fault_start,
     list_effective_faults,
+    list_injected_faults,
     parse_fault_name,
 )
 from splitbrain.harness.generator import Operation, nanoseconds
@@ -238,7 +238,7 @@ class FaultInjector:
             for one in list_fault_operations(history)
             if one.completed and (one.record.restarted or one.record.nodes)
         )
-        return max([heal_ns, *restarts, *(fault.end_ns for fault in faults(history))])
+        return max([heal_ns, *restarts, *(fault.end_ns for fault in list_injected_faults(history))])
 
     def list_ineffective_fault_kinds(self) -> list[str]:
         """Return the types of fault, such as "partition", that were requested but never took effect.
@@ -249,7 +249,7 @@ class FaultInjector:
         history = self.build_history()
         effective = collect_fault_names(list_effective_faults(history))
         # A disk that the system does not use stays unused.
-        futile = collect_fault_names([one for one in faults(history) if one.record.unwritten])
+        futile = collect_fault_names([one for one in list_injected_faults(history) if one.record.unwritten])
         candidates = (
             kinds & self._package.spare.keys() - futile
             for kinds in self._package.asked

@@ -49,7 +49,6 @@ from typing import Any, Protocol
 
 import msgspec
 
-from splitbrain._compat.renamed import KeepsOldNames, accept_old_names
 from splitbrain.harness import store
 from splitbrain.harness.errors import ErrorCode, describe_exception
 from splitbrain.harness.history import NEMESIS, Op
@@ -136,7 +135,7 @@ class RunLoopResult:
     """The time from the first operation to the last."""
 
 
-class Observer(Protocol, metaclass=KeepsOldNames):
+class Observer(Protocol):
     """A receiver of a run's phases and events. It is called on the event loop, so it must not block."""
 
     def on_phase(self, name: str) -> None:
@@ -244,7 +243,6 @@ class _TestRunner:
         self.test = test
         self.world = world
         self.directory = directory
-        accept_old_names(observer, Observer)
         self.observer = observer
         self.followers = followers
         self.inspect = inspect
@@ -310,7 +308,6 @@ class _TestRunner:
         try:
             configure_world(self.world, self.test)
             cluster = await self.world.open(self.test.nodes, self._make_nodes_directory(), self.test.seed)
-            accept_old_names(cluster, Cluster)
             cluster.on_exit(lambda exit_: self._record_node_exit(cluster, exit_, recorder))
             cluster.on_violation(self._on_violation)
             try:

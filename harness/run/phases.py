@@ -124,7 +124,7 @@ class PhaseRunner:
             operation_timeout=test.operation_timeout,
             waits=test.workload.get_blocking_seconds,
             recorder=recorder,
-            node=test.node,
+            node=test.get_node_of_thread,
             open_client=lambda node: test.workload.open(test, cluster, node),
             nemesis=self._perform_nemesis_operation,
             on_bug=problems.add_harness_bug,

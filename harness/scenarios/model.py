@@ -301,12 +301,6 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
             for one in self.departures
         }
 
-    # The names of earlier releases.
-    size = describe_size
-    record = build_test_record
-    test = build_test
-    departed = index_packet_and_disk_faults
-
 
 def name_faults(faults: Sequence[Fault]) -> list[str]:
     """Return the different names of these faults, as `Scenario.optional` has them."""

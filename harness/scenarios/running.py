@@ -83,15 +83,6 @@ class RunResult:
         failures = list_red_failures(self.results) or list_all_failures(self.results)
         return next((one.evidence for one in failures if one.key == key and one.evidence), None)
 
-    @property
-    def reason(self) -> tuple[str | None, object]:
-        """The pair by which programs for earlier releases compare runs. `key` replaces it."""
-        if self.evidence is not None:
-            return self.shown, self.evidence.details.get("kind")
-        return self.shown, self.symptom if self.shown in ("crashed", "unknown") else None
-
-    failure_key = reason  # the name of earlier releases
-
 
 @dataclass(frozen=True)
 class SimulatedRun(RunResult):

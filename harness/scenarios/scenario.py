@@ -22,10 +22,3 @@ from splitbrain.harness.scenarios.script import Invocation as Invocation
 from splitbrain.harness.scenarios.validation import check_trust as check_trust
 from splitbrain.harness.scenarios.validation import validate as validate
 from splitbrain.harness.store.spec import Origin as Origin
-
-# The names of earlier releases.
-Played = RunResult
-Simulated = SimulatedRun
-shown_by = compute_failure_signature
-spell_out = build_scenario_from_run
-Departed = PacketOrDiskFault

@@ -12,7 +12,6 @@ from typing import Any, Protocol, runtime_checkable
 
 import msgspec
 
-from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness.store import paths
 
 FILE = "protocol.jsonl"
@@ -60,7 +59,7 @@ class ProtocolEvent(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 @runtime_checkable
-class ProtocolTraceSource(Protocol, metaclass=KeepsOldNames):
+class ProtocolTraceSource(Protocol):
     """A cluster or an adapter that traces its nodes' protocol events, such as Raft messages and elections."""
 
     def list_protocol_events(self) -> Sequence[Mapping[str, Any]]:

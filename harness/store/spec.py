@@ -96,10 +96,6 @@ class BaseSpec(msgspec.Struct, frozen=True, kw_only=True):
             assertions=self.assertions,
         )
 
-    # The names of earlier releases.
-    shared = get_base_fields
-    options = build_system_options
-
 
 class Spec(BaseSpec, frozen=True, kw_only=True):
     """A complete description of one run, with every default filled in."""

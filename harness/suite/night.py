@@ -131,12 +131,6 @@ class PlannedRun:
         if entry.outcome != "valid":
             pytest.xfail(make_lines_printable(entry.summary))
 
-    def keep(self) -> None:
-        """Wait for the entry's result, and fail the test if a promise was broken. This is an older name of
-        `run`.
-        """
-        self.run()
-
     def _fail_test(self, entry: EntryRecord, directory: Path) -> NoReturn:
         lines = [explain_failure(store.read_test_record(directory), directory, store.read_results(directory))]
         lines += [

@@ -98,10 +98,6 @@ class PromiseTestRun:
             kept = read_gate_or_exit(self._config, self._record.system).kept
             pytest.fail(explain_failure(self._record, directory, results, kept), pytrace=False)
 
-    def keep(self) -> None:
-        """Perform the run, and fail the test if a promise was broken. This is an older name of `run`."""
-        self.run()
-
     def _print_what_was_missing(self, directory: Path, results: Results) -> None:
         """Print the lines on service of an interrupted run, which gets no summary from pytest."""
         from splitbrain.harness.report.overview import read_service_lines

@@ -10,7 +10,6 @@ from splitbrain.harness.systems.abilities import (
     ABILITIES,
     Maintainable,
     MayRejectReadinessProbes,
-    Operated,
     Reconfigurable,
     Renamable,
     Replicated,
@@ -22,13 +21,11 @@ from splitbrain.harness.systems.clients import KV, Indeterminate, Refused, Trans
 from splitbrain.harness.systems.declared import (
     get_unknown_bug_error,
     get_unknown_setting_error,
-    unknown_bug,
-    unknown_setting,
 )
 from splitbrain.harness.systems.options import Options, Reads, is_setting
 from splitbrain.harness.systems.promises import Exemption, MembershipBounds, Promise
-from splitbrain.harness.systems.readiness import await_nodes, format_log_tail, tail_of_log
-from splitbrain.harness.systems.system import LEADER_SECONDS, System, has_settled, try_fetch_leader, who_leads
+from splitbrain.harness.systems.readiness import await_nodes, format_log_tail
+from splitbrain.harness.systems.system import LEADER_SECONDS, System, has_settled, try_fetch_leader
 from splitbrain.harness.systems.unsettled import Unsettled
 
 __all__ = [
@@ -41,7 +38,6 @@ __all__ = [
     "Maintainable",
     "MayRejectReadinessProbes",
     "MembershipBounds",
-    "Operated",
     "Options",
     "Promise",
     "Reads",
@@ -61,9 +57,5 @@ __all__ = [
     "get_unknown_setting_error",
     "has_settled",
     "is_setting",
-    "tail_of_log",
     "try_fetch_leader",
-    "unknown_bug",
-    "unknown_setting",
-    "who_leads",
 ]

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from typing import TYPE_CHECKING, Protocol, runtime_checkable
 
-from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness.systems.availability import AvailabilityPromise
 from splitbrain.harness.systems.options import Options
 from splitbrain.harness.worlds import Cluster
@@ -40,7 +39,7 @@ class MayRejectReadinessProbes(Protocol):
 
 
 @runtime_checkable
-class Reconfigurable(Protocol, metaclass=KeepsOldNames):
+class Reconfigurable(Protocol):
     """An optional interface of a `System` whose servers can be replaced while it runs.
 
     It enables the `membership` nemesis. Every method may raise `Refused` or `Indeterminate`.
@@ -89,7 +88,7 @@ class Renamable(Reconfigurable, Protocol):
 
 
 @runtime_checkable
-class Maintainable(Protocol, metaclass=KeepsOldNames):
+class Maintainable(Protocol):
     """An optional interface of a `System` on which operators perform maintenance while it serves.
 
     It enables the `maintenance` nemesis. `RestrictsMaintenance` excludes operations from some runs.
@@ -185,12 +184,8 @@ class StaysAvailable(Protocol):
         ...
 
 
-Operated = Maintainable
-"""Another name for `Maintainable`."""
-
-
 @runtime_checkable
-class Replicated(Protocol, metaclass=KeepsOldNames):
+class Replicated(Protocol):
     """An optional interface of a `System` whose nodes can each return their local copy of the data.
 
     At the end of a run, the copies must become equal within `get_max_recovery_seconds`, or the run fails.

@@ -19,7 +19,6 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Protocol, runtime_checkable
 
-from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness.errors import Disconnected as Disconnected
 from splitbrain.harness.errors import ErrorCode as ErrorCode
 from splitbrain.harness.errors import Indeterminate as Indeterminate
@@ -307,8 +306,8 @@ class InteractiveTransactions(Protocol):
 
 
 @runtime_checkable
-class OneShotTransactions(Protocol, metaclass=KeepsOldNames):
-    """A client that sends each transaction as one request, for `append` and `wr`. `Whole` is an alias."""
+class OneShotTransactions(Protocol):
+    """A client that sends each transaction as one request, for `append` and `wr`."""
 
     async def execute_one_shot_transaction(self, micros: list[list[Any]]) -> list[list[Any]]:
         """Execute the micro-operations in order as one transaction, and return them with the values read.
@@ -337,7 +336,7 @@ class Queueing(Protocol):
 
 
 @runtime_checkable
-class Streaming(Protocol, metaclass=KeepsOldNames):
+class Streaming(Protocol):
     """A client with append-only logs, like Kafka's partitions, for the workload `kafka`.
 
     A key names a log. Offsets are not negative, and may have gaps.
@@ -405,7 +404,7 @@ class TransactionalStreaming(GroupStreaming, Protocol):
 
 
 @runtime_checkable
-class Collections(Protocol, metaclass=KeepsOldNames):
+class Collections(Protocol):
     """A client with collections of integers, for `stack`, `priority-queue`, `log` and `mutable-set`."""
 
     async def apply_to_collection(self, key: str, function: str, argument: int | None) -> Any:
@@ -421,7 +420,7 @@ class Collections(Protocol, metaclass=KeepsOldNames):
 
 
 @runtime_checkable
-class Counting(Protocol, metaclass=KeepsOldNames):
+class Counting(Protocol):
     """A client with counters that start at 0, for the workload `counter`."""
 
     async def add(self, key: str, amount: int) -> None:
@@ -443,8 +442,8 @@ class Echoing(Protocol):
 
 
 @runtime_checkable
-class UniqueIds(Protocol, metaclass=KeepsOldNames):
-    """A client of an ID generator, for the workload `ids`. `Numbering` is an alias."""
+class UniqueIds(Protocol):
+    """A client of an ID generator, for the workload `ids`."""
 
     async def generate_unique_id(self, name: str) -> Any:
         """Return an ID that the generator `name` has not returned before, to any client."""
@@ -452,7 +451,7 @@ class UniqueIds(Protocol, metaclass=KeepsOldNames):
 
 
 @runtime_checkable
-class Locking(Protocol, metaclass=KeepsOldNames):
+class Locking(Protocol):
     """A `KV` client with exclusive locks and fencing tokens, for the workloads `lock` and `mutex`."""
 
     async def acquire(self, key: str) -> int:
@@ -475,7 +474,7 @@ class Locking(Protocol, metaclass=KeepsOldNames):
 
 
 @runtime_checkable
-class Electing(Protocol, metaclass=KeepsOldNames):
+class Electing(Protocol):
     """A `KV` client that takes part in leader elections among clients, for the workload `leader`."""
 
     async def claim_leadership(self, name: str, seconds: float) -> int:
@@ -496,8 +495,8 @@ class Electing(Protocol, metaclass=KeepsOldNames):
 
 
 @runtime_checkable
-class Semaphores(Protocol, metaclass=KeepsOldNames):
-    """A `KV` client with counting semaphores, for the workload `semaphore`. `Sharing` is an alias."""
+class Semaphores(Protocol):
+    """A `KV` client with counting semaphores, for the workload `semaphore`."""
 
     async def acquire_semaphore_slot(self, name: str, places: int, seconds: float) -> None:
         """Take a slot of the semaphore `name`, or renew the slot that this client has.
@@ -513,8 +512,8 @@ class Semaphores(Protocol, metaclass=KeepsOldNames):
 
 
 @runtime_checkable
-class Events(Protocol, metaclass=KeepsOldNames):
-    """A `KV` client that broadcasts named events, for the workload `events`. `Announcing` is an alias."""
+class Events(Protocol):
+    """A `KV` client that broadcasts named events, for the workload `events`."""
 
     async def fire_event(self, name: str) -> None:
         """Broadcast the event to all nodes."""
@@ -549,7 +548,7 @@ class Discovering(Protocol):
 
 
 @runtime_checkable
-class DatacenterFailover(Discovering, Protocol, metaclass=KeepsOldNames):
+class DatacenterFailover(Discovering, Protocol):
     """A `Discovering` client that fails over to other datacenters, for the workload `failover`."""
 
     async def find_nearest_instances(self, service: str) -> tuple[str, list[str]]:
@@ -561,19 +560,9 @@ class DatacenterFailover(Discovering, Protocol, metaclass=KeepsOldNames):
 
 
 @runtime_checkable
-class LatencyEstimates(Protocol, metaclass=KeepsOldNames):
+class LatencyEstimates(Protocol):
     """A `KV` client whose system estimates network latencies, for the workload `coordinates`."""
 
     async def estimate_round_trip_seconds(self, node: str, others: Sequence[str]) -> Sequence[float]:
         """Return the estimated round-trip seconds from `node` to each of `others`, or 0 where unknown."""
         ...
-
-
-Announcing = Events
-Numbering = UniqueIds
-Sharing = Semaphores
-Whole = OneShotTransactions
-Interactive = InteractiveTransactions
-Locating = DatacenterFailover
-Measuring = LatencyEstimates
-Ranges = RangeOperations

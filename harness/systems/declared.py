@@ -10,7 +10,6 @@ from collections.abc import Collection, Mapping
 from difflib import get_close_matches
 from typing import Any, TypeVar
 
-from splitbrain._compat.renamed import accept_old_names
 from splitbrain.harness.systems.abilities import HasThirdPartyNodes, Maintainable, RestrictsMaintenance
 from splitbrain.harness.systems.leadership import Leadership
 from splitbrain.harness.systems.log_patterns import LogPatterns
@@ -152,7 +151,6 @@ def get_unknown_setting_error(system: System, setting: str) -> str | None:
 def get_unknown_bug_error(system: System, bug: str) -> str | None:
     """Return an error message if `bug` is not one of the deliberate bugs in `system.list_deliberate_bugs()`,
     and otherwise None."""
-    accept_old_names(system, System)
     known = system.list_deliberate_bugs()
     if bug in known or getattr(system, "_new_bug_names", {}).get(bug) in known:
         return None
@@ -171,8 +169,3 @@ def _get_items(system: object, name: str, kind: type) -> tuple[Any, ...]:
     value: Any = getattr(system, name, None)
     is_declared = isinstance(value, _LISTS) and all(isinstance(one, kind) for one in value)
     return tuple(value if is_declared else getattr(System, name, ()))
-
-
-# The names in earlier releases.
-unknown_bug = get_unknown_bug_error
-unknown_setting = get_unknown_setting_error

@@ -80,7 +80,3 @@ def describe_missing_dependency(programs: Mapping[str, str], packages: Mapping[s
         if find_spec(module) is None:
             return f"the library {package} is not installed: {remedies.suggest_python_install(package)}"
     return None
-
-
-# The name in earlier releases.
-lacking = describe_missing_dependency

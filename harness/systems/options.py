@@ -146,13 +146,6 @@ class Options:
             if self.get_datacenter_of(sender) != self.get_datacenter_of(receiver)
         }
 
-    # The names of earlier releases.
-    home = restrict_to_datacenter_of
-    apart = split_by_datacenter
-    upgraded = apply_upgrade
-    distances = compute_wan_latencies
-    datacenter = get_datacenter_of
-
 
 def is_setting(text: str) -> bool:
     """Return whether `text` has the form "name=value". `--upgrade-to` takes either such a setting or a

@@ -166,9 +166,6 @@ class Promise:
             text = f"{text.removesuffix('.')}. It need not recover from {' or '.join(outages)}."
         return text if self.given else f"Not promised, though many rely on it: {text}"
 
-    # The names of earlier releases.
-    fresh = forbids_stale_reads
-
 
 def add_scheduling_margin(seconds: float, speed: float) -> float:
     """Return a documented time bound plus one real second, for late timers and slow syncs."""

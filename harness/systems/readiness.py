@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING
 
-from splitbrain._compat.renamed import accept_old_names
 from splitbrain.harness import limits
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.unsettled import Unsettled
@@ -44,7 +43,6 @@ async def await_nodes(
     clock = asyncio.get_running_loop().time
     began = clock()
     timeout, remedy = limits.adjust_if_setting_up(timeout)
-    accept_old_names(cluster, Cluster)
     waiting: dict[str, str | Unsettled] = dict.fromkeys(nodes or cluster.nodes, unanswered)
 
     async def await_node(node: str) -> None:
@@ -113,7 +111,6 @@ _LOG_LINE_MAX = 400
 
 def format_log_tail(cluster: Cluster, node: str, lines: int = 15) -> str:
     """Return the last lines of a node's log, formatted for an error message."""
-    accept_old_names(cluster, Cluster)
     try:
         text = cluster.get_log_path(node).read_text(errors="replace")
     except OSError as error:
@@ -122,7 +119,3 @@ def format_log_tail(cluster: Cluster, node: str, lines: int = 15) -> str:
         f"  {node}| {line[:_LOG_LINE_MAX]}{'…' * (len(line) > _LOG_LINE_MAX)}\n"
         for line in text.splitlines()[-lines:]
     )
-
-
-# The name in earlier releases.
-tail_of_log = format_log_tail

@@ -7,9 +7,8 @@ from abc import abstractmethod
 from collections.abc import Mapping, Sequence
 from random import Random
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
-from splitbrain._compat.renamed import KeepsOldNames, accept_old_names
 from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
 from splitbrain.harness.systems.leadership import Leadership
 from splitbrain.harness.systems.log_patterns import LogPatterns
@@ -20,11 +19,8 @@ from splitbrain.harness.systems.search import SearchSpace
 from splitbrain.harness.systems.unsettled import Unsettled
 from splitbrain.harness.worlds import DEFAULT_PACKAGES, Cluster, SetupError
 
-if TYPE_CHECKING:  # clients import this module on hosts that have only the standard library
-    pass
 
-
-class System(Protocol, metaclass=KeepsOldNames):
+class System(Protocol):
     """An adapter for a system under test.
 
     Subclass it, set `name`, and implement `promises`, `start` and `get_max_recovery_seconds`. Most workloads
@@ -225,7 +221,6 @@ class System(Protocol, metaclass=KeepsOldNames):
 async def has_settled(system: System, cluster: Cluster, options: Options) -> bool | Unsettled:
     """Return the result of `system.has_finished_recovering`. Raises SetupError if that method is not
     `async def`."""
-    accept_old_names(system, System)
     result = system.has_finished_recovering(cluster, options)
     if not inspect.isawaitable(result):
         raise SetupError("the system's `has_finished_recovering` is not `async def`")
@@ -245,13 +240,8 @@ async def try_fetch_leader(system: System, cluster: Cluster, options: Options) -
     """
     import asyncio  # slow to import, and `splitbrain check` needs only this module's types
 
-    accept_old_names(system, System)
     try:
         async with asyncio.timeout(LEADER_SECONDS):
             return await system.fetch_leader_node(cluster, options)
     except (Refused, Indeterminate, OSError):  # TimeoutError is an OSError
         return None
-
-
-# The name in earlier releases.
-who_leads = try_fetch_leader

@@ -57,8 +57,6 @@ __all__ = [
     "NO_LIMITS",
     "NO_SKEW",
     "ORDINARY",
-    "PLENTY",
-    "RIGHT",
     "BaseCluster",
     "CleanableWorld",
     "ClientError",
@@ -68,26 +66,21 @@ __all__ = [
     "ClusterWithAssertions",
     "ClusterWithShell",
     "CommandResult",
-    "Completed",
     "ConfigurableWorld",
     "CrashStep",
-    "Delivering",
     "DiskCondition",
     "Exit",
     "FaultVerifyingCluster",
     "InjectionError",
-    "Limited",
     "Link",
     "PackageInstallingWorld",
     "ResourceLimits",
-    "Scarcity",
     "SetupError",
     "Shape",
     "Skew",
     "SyscallFaultCluster",
     "SystemOptions",
     "TrafficShapingWorld",
-    "Varied",
     "World",
     "WorldError",
     "WorldTraits",
@@ -95,16 +88,5 @@ __all__ = [
     "WorldWithHostSpecificCapabilities",
     "WorldWithLazyFaultSetup",
     "WorldWithSystemOptions",
-    "cannot",
     "make_unsupported_error",
 ]
-
-# The names of earlier releases.
-Limited = BaseCluster
-Varied = WorldWithHostSpecificCapabilities
-Delivering = PackageInstallingWorld
-Scarcity = ResourceLimits
-PLENTY = NO_LIMITS
-RIGHT = NO_SKEW
-cannot = make_unsupported_error
-Completed = CommandResult

@@ -6,7 +6,6 @@ import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, cast
 
-from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness.worlds.capabilities import CAPABILITIES
 from splitbrain.harness.worlds.cluster import Cluster, CrashStep, DiskCondition, Link
 from splitbrain.harness.worlds.errors import InjectionError, SetupError
@@ -15,7 +14,7 @@ from splitbrain.harness.worlds.shapes import Shape
 from splitbrain.harness.worlds.skew import Skew
 
 
-class BaseCluster(metaclass=KeepsOldNames):
+class BaseCluster:
     """A base class for clusters that support only some capabilities.
 
     Each optional fault method raises InjectionError until a subclass overrides it. `wipe` and

@@ -7,7 +7,6 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, Protocol, runtime_checkable
 
-from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness.worlds.errors import SetupError
 from splitbrain.harness.worlds.file_calls import FileCallCount, SyscallFault
 from splitbrain.harness.worlds.resources import ResourceLimits
@@ -24,7 +23,7 @@ Link = tuple[str, str]
 ASSERTIONS_VARIABLE = "ANTITHESIS_SDK_LOCAL_OUTPUT"
 """The environment variable that names the file into which an Antithesis SDK writes its assertions."""
 
-DEFAULT_PACKAGES = ("httptools", "msgpack", "msgspec", "sortedcontainers", "uvicorn", "uvloop")
+DEFAULT_PACKAGES = ("httptools", "msgpack", "msgspec", "sortedcontainers", "uvloop")
 """The Python packages that `Cluster.get_python_command` can import if the system declares none of its own."""
 
 
@@ -108,7 +107,7 @@ CrashStep = Literal["written", "synced", "sent"]
 """
 
 
-class Cluster(Protocol, metaclass=KeepsOldNames):
+class Cluster(Protocol):
     """The nodes of one run, with the operations to control them and to inject faults.
 
     Each node has an address, a home directory, a log, and at most one main process, which `start` starts.
@@ -368,7 +367,7 @@ class Cluster(Protocol, metaclass=KeepsOldNames):
 
 
 @runtime_checkable
-class ClusterWithShell(Protocol, metaclass=KeepsOldNames):
+class ClusterWithShell(Protocol):
     """A cluster on whose nodes the user can open a shell."""
 
     def build_shell_command(self, node: str) -> str:

@@ -12,7 +12,6 @@ from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
 
-from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness.worlds import (
     BaseCluster,
     Cluster,
@@ -28,7 +27,7 @@ _Result = TypeVar("_Result")
 CAPABILITIES = frozenset({"kill", "pause", "cut"})
 
 
-class Memory(metaclass=KeepsOldNames):
+class Memory:
     """The world whose nodes exist only as in-memory state."""
 
     name = "memory"
@@ -84,11 +83,6 @@ class MemoryCluster(BaseCluster):
             peers = sum(self.is_responsive(other) and self.can_reach(node, other) for other in self.nodes)
             known = self._in_majority[node] = self.is_responsive(node) and 2 * peers > len(self.nodes)
         return known
-
-    # The names of earlier releases, which adapters for this world may use.
-    answers = is_responsive
-    reaches = can_reach
-    in_majority = is_in_majority
 
     def crash(self, node: str, status: str) -> None:
         """End the node's process with an unexpected exit."""

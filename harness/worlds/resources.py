@@ -171,8 +171,3 @@ def _read_status_field(process: int, field: str) -> int:
         if line.startswith(f"{field}:"):
             return int(line.split()[1])
     return 0
-
-
-# The names of earlier releases.
-Scarcity = ResourceLimits
-PLENTY = NO_LIMITS

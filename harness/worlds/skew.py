@@ -65,8 +65,6 @@ class Skew:
 NO_SKEW = Skew()
 """No skew: the clocks are correct."""
 
-RIGHT = NO_SKEW  # the name of earlier releases
-
 
 @dataclass(frozen=True, slots=True)
 class ClusterTimeScale:

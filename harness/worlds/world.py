@@ -7,7 +7,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Literal, Protocol, TypeVar, runtime_checkable
 
-from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness.worlds.cluster import Cluster
 
 _Result = TypeVar("_Result")
@@ -26,7 +25,7 @@ class CleanableWorld(Protocol):
 
 
 @runtime_checkable
-class ConfigurableWorld(Protocol, metaclass=KeepsOldNames):
+class ConfigurableWorld(Protocol):
     """A world that takes command-line options, and reports the progress of slow steps such as builds."""
 
     options: dict[str, str | None]
@@ -43,7 +42,7 @@ class ConfigurableWorld(Protocol, metaclass=KeepsOldNames):
 
 
 @runtime_checkable
-class WorldWithHostSpecificCapabilities(Protocol, metaclass=KeepsOldNames):
+class WorldWithHostSpecificCapabilities(Protocol):
     """A world whose capabilities depend on the hosts or containers that it is given."""
 
     def detect_extra_capabilities(self) -> frozenset[str]:
@@ -88,7 +87,7 @@ class PackageInstallingWorld(Protocol):
 
 
 @runtime_checkable
-class TrafficShapingWorld(Protocol, metaclass=KeepsOldNames):
+class TrafficShapingWorld(Protocol):
     """A world that can delay or drop packets, and can report which mechanism it uses to do so.
 
     The mechanism depends on what the nodes' kernels support.
@@ -203,7 +202,7 @@ class WorldWithSystemOptions(Protocol):
     system_options: SystemOptions | None
 
 
-class World(Protocol, metaclass=KeepsOldNames):
+class World(Protocol):
     """An environment in which clusters run, such as network namespaces, Docker or the simulator.
 
     The user selects a world by name, or as `module:Class`. Its constructor must take no arguments.

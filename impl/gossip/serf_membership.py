@@ -557,6 +557,3 @@ class SerfMembership(Memberlist):
         on_done: Callable[[], None] | None = None,
     ) -> None:
         queue.add(wire.encode(wire.UserMessage(serf_messages.encode(message))), on_done=on_done)
-
-    # The name of earlier releases, whose simulated pool hands out this class.
-    members = list_members

@@ -13,7 +13,6 @@ from functools import partial
 from typing import Any
 from zlib import crc32
 
-from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.impl.config import NODE_ID_FILE
 from splitbrain.impl.gossip import Gossip
 from splitbrain.impl.raft import Raft
@@ -45,7 +44,7 @@ class InvariantViolated(Exception):
         """The first node that the violation is about, if it is about any."""
 
 
-class ClusterInvariantChecker(metaclass=KeepsOldNames):
+class ClusterInvariantChecker:
     """A checker of the Raft, gossip and shell invariants across all agents of one simulated cluster.
 
     The simulator calls `check_invariants_after_step` after each step, which raises InvariantViolated if an

@@ -8,7 +8,7 @@ from splitbrain.checkers.locks import Locks
 from splitbrain.checkers.membership.coordinates import Coordinates
 from splitbrain.checkers.membership.gossip import Gossip
 from splitbrain.checkers.membership.indexes import LookupIndexes
-from splitbrain.checkers.membership.rumours import Rumours
+from splitbrain.checkers.membership.rumours import UserEvents
 from splitbrain.checkers.versions.servers import ServerLocalReads
 from splitbrain.checkers.versions.sessions import SINGLE, Sessions
 from splitbrain.checkers.versions.staleness import Staleness
@@ -33,7 +33,7 @@ from splitbrain.checkers.versions.watch import Watch
         ("watch:2,5,stale", Watch(2.0, 5.0, fresh=False)),
         ("gossip:10,20", Gossip(10.0, 20.0)),
         ("gossip:10,20,30", Gossip(10.0, 20.0, remember=30.0)),
-        ("rumours:2", Rumours(2.0)),
+        ("rumours:2", UserEvents(2.0)),
         ("indexes", LookupIndexes()),
         ("indexes:stale", LookupIndexes(fresh=False)),
         ("coordinates:0.2,0.5", Coordinates(0.2, 0.5)),

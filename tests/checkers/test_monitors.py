@@ -370,7 +370,9 @@ def test_what_a_monitor_cannot_decide_is_searched(
     monitor = find_monitor_for_model(build_model_by_name(model))
     assert monitor is not None
     with pytest.raises(MonitorCannotDecide, match=why):
-        monitor(CallColumns.of(history, build_model_by_name(model), np.arange(len(history.operations))))
+        monitor(
+            CallColumns.from_history(history, build_model_by_name(model), np.arange(len(history.operations)))
+        )
     verdict = Linearizable(model).check(history)
     assert (verdict.valid, verdict.details["keys by search"]) == ("valid", 1)
 
@@ -437,7 +439,7 @@ def test_a_model_of_ones_own_is_named_on_the_command_line(
         "    functions = frozenset({'next'})\n"
         "    initial = 1\n"
         "    def step(self, state, call):\n"
-        "        return state + 1 if call.gave(state) else IMPOSSIBLE\n"
+        "        return state + 1 if call.may_have_returned(state) else IMPOSSIBLE\n"
         "class Broken(Ticket):\n"
         "    def step(self, state, call):\n"
         "        return state + call.argument\n"

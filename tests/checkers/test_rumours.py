@@ -4,7 +4,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
-from splitbrain.checkers.membership.rumours import Rumours
+from splitbrain.checkers.membership.rumours import UserEvents
 from splitbrain.harness.history import NEMESIS, History
 from splitbrain.harness.verdict import Verdict
 
@@ -12,7 +12,7 @@ Recorded = Callable[..., History]
 Row = tuple[Any, ...]
 
 NODES = ("n1", "n2", "n3")
-CHECKER = Rumours(spread=2.0, formula="retransmissions and a push/pull", nodes=NODES)
+CHECKER = UserEvents(spread=2.0, formula="retransmissions and a push/pull", nodes=NODES)
 
 
 def fire(at: float, name: str, node: str = "n1", outcome: str = "ok") -> list[Row]:

@@ -11,7 +11,7 @@ import pytest
 from splitbrain.checkers._common.values import INFER_INITIAL
 from splitbrain.checkers.transactions import Transactions
 from splitbrain.harness.history import History, formats
-from splitbrain.harness.kernels.cache import COMPILATION, COMPILING_MESSAGE
+from splitbrain.harness.kernels.timing import COMPILATION, COMPILING_MESSAGE
 
 Record = Callable[..., History]
 

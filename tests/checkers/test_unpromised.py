@@ -8,7 +8,7 @@ import pytest
 
 from splitbrain.checkers.counter import Counter
 from splitbrain.checkers.set_full import SetFull
-from splitbrain.checkers.unpromised import Hoped, restrict_checker_to_promise
+from splitbrain.checkers.unpromised import Unpromised, restrict_checker_to_promise
 from splitbrain.checkers.versions.stale_reads import StaleReads
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.report.formatting import build_headline
@@ -31,7 +31,7 @@ def counter(shown: int) -> History:
 
 
 def test_a_hope_that_is_broken_is_allowed_to_be() -> None:
-    results = check_history_and_decide_outcome(counter(0), [Hoped(Counter())], [])
+    results = check_history_and_decide_outcome(counter(0), [Unpromised(Counter())], [])
     assert results.outcome == "allowed"
     assert results.verdicts[0].evidence == Counter().check(counter(0)).evidence != []
     assert build_headline(results)[:2] == (
@@ -41,7 +41,7 @@ def test_a_hope_that_is_broken_is_allowed_to_be() -> None:
 
 
 def test_a_hope_that_is_kept_is_valid() -> None:
-    assert check_history_and_decide_outcome(counter(1), [Hoped(Counter())], []).outcome == "valid"
+    assert check_history_and_decide_outcome(counter(1), [Unpromised(Counter())], []).outcome == "valid"
 
 
 def history(*steps: tuple[Any, ...]) -> History:

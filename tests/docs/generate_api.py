@@ -74,7 +74,6 @@ def format_signature(lines, node):
     )
     code = code.replace(", )", ")").replace("( ", "(").replace(" )", ")").strip()
     code = re.sub(r"\((self|cls)(, )?", "(", code.removesuffix(" ...").removesuffix(":"))
-    code = code.replace(", metaclass=KeepsOldNames", "")
     if any(ast.unparse(one).endswith("property") for one in getattr(node, "decorator_list", ())):
         return code.removeprefix("def ").replace("() ->", ":")
     return code.replace("def ", "", 1)
@@ -89,45 +88,22 @@ def format_docstring(text):
         yield f"```text\n{textwrap.dedent(block)}\n```" if has_layout and not is_list else block
 
 
-def find_aliases(values):
-    """Return the real name of each class or function that `values` has under another name."""
-    return {
-        name: one.__name__
-        for name, one in values.items()
-        if (inspect.isclass(one) or inspect.isfunction(one)) and one.__name__ != name
-    }
-
-
-def format_aliases(aliases):
-    return f"Aliases: {', '.join(f'`{alias}` is `{name}`' for alias, name in aliases.items())}."
-
-
 def describe(name, value, level="##"):
     yield f"{level} {name}"
     if inspect.ismodule(value):
         yield from format_docstring(ast.get_docstring(parse(value.__name__)[1]))
-        aliases = find_aliases({member: getattr(value, member) for member in value.__all__})
-        yield format_aliases(aliases)
         for member in value.__all__:
-            if member not in splitbrain.__all__ and member not in aliases:
+            if member not in splitbrain.__all__:
                 yield from describe(f"{name}.{member}", getattr(value, member), "###")
         return
     lines, node, text = find_definition(name.rpartition(".")[2], value)
     yield f"`{format_signature(lines, node)}`"
     yield from format_docstring(text)
     members = [*list_definitions(node.body if isinstance(node, ast.ClassDef) else [])]
-    methods = {member for member, inner, _ in members if hasattr(inner, "body")}
-    aliases = {
-        member: inner.value.id
-        for member, inner, _ in members
-        if isinstance(inner, ast.Assign) and getattr(inner.value, "id", None) in methods
-    }
     for member, inner, text in members:
-        if member not in aliases and (not member.startswith("_") or member == "__init__"):
+        if not member.startswith("_") or member == "__init__":
             yield f"**`{format_signature(lines, inner)}`**"
             yield from format_docstring(text)
-    if aliases:
-        yield format_aliases(aliases)
 
 
 def format_mentioned_names():
@@ -137,14 +113,11 @@ def format_mentioned_names():
 
 
 def render():
-    values = {name: getattr(splitbrain, name) for name in sorted(splitbrain.__all__, key=str.lower)}
-    aliases = find_aliases(values)
-    names = [name for name in values if name not in aliases]
+    names = sorted(splitbrain.__all__, key=str.lower)
     blocks = [
         HEAD.format(modules="\n".join(format_mentioned_names())),
         ", ".join(f"[{name}](#{name.lower()})" for name in names),
-        format_aliases(aliases),
-        *(block for name in names for block in describe(name, values[name])),
+        *(block for name in names for block in describe(name, getattr(splitbrain, name))),
         "## Mentioned names",
         *describe("CommandResult", CommandResult, "###"),
     ]

@@ -78,7 +78,7 @@ def test_every_page_and_heading_that_the_source_mentions_exists():
     directories = ("benchmarks", "checkers", "harness", "impl", "nemesis", "workloads", "tests", "docs")
     files = [
         file
-        for name in (*directories, "splitbrain/_compat", ".github")
+        for name in (*directories, ".github")
         for file in (ROOT / name).rglob("*")
         if file.suffix in (".py", ".md", ".html", ".js", ".toml", ".yml", ".yaml", ".sh")
     ]

@@ -353,7 +353,7 @@ def test_however_it_is_started_a_run_has_header_summary_and_a_command_that_repea
     (tmp_path / "theirs").mkdir()
     (tmp_path / "theirs" / "conftest.py").write_text('pytest_plugins = ["splitbrain.harness.plugin"]\n')
     (tmp_path / "theirs" / "test_theirs.py").write_text(
-        "def test_ours(splitbrain_promise):\n    splitbrain_promise.keep()\n"
+        "def test_ours(splitbrain_promise):\n    splitbrain_promise.run()\n"
     )
     done = shell(command, tmp_path)
     assert done.returncode == pytest.ExitCode.TESTS_FAILED, done.stdout + done.stderr

@@ -1,7 +1,10 @@
 """The sources as users get them: a git repository and a ZIP archive of the working tree."""
 
+import shlex
 import shutil
+import sys
 import zipfile
+from pathlib import Path
 
 import pytest
 
@@ -44,3 +47,14 @@ def unpacked(archive, tmp_path):
 def clone(repository, tmp_path):
     run("git", "clone", "-q", repository, "clone", cwd=tmp_path)
     return tmp_path / "clone"
+
+
+@pytest.fixture
+def installed(tmp_path):
+    """Runs a command line of the installed project, checks its exit code, and returns its output."""
+
+    def run_installed(command, *words, code=0, cwd=tmp_path, scripts=Path(sys.executable).parent):
+        program, *arguments = shlex.split(command)
+        return run(scripts / program, *arguments, *words, cwd=cwd, code=code, COLUMNS="200")
+
+    return run_installed

@@ -4,6 +4,7 @@ import shutil
 import sys
 import tarfile
 import zipfile
+from pathlib import Path
 
 import pytest
 
@@ -11,8 +12,6 @@ from splitbrain import __version__
 from tests.installation.sources import DIRECTORIES, list_files, run
 
 pytestmark = pytest.mark.xdist_group("build")
-
-STARTUP_FILE = "splitbrain-compat.pth"
 
 
 def build(kind, directory, code=0):
@@ -45,7 +44,7 @@ def test_a_wheel_from_a_zip_has_exactly_the_sources(unpacked, sources):
     create(unpacked / "harness/new/only_data/table.txt")
     build("wheel", unpacked)
     expected = {"splitbrain/" + name.removeprefix("splitbrain/") for name in sources}
-    assert read_wheel(unpacked) == expected | {STARTUP_FILE, "splitbrain/harness/new/only_data/table.txt"}
+    assert read_wheel(unpacked) == expected | {"splitbrain/harness/new/only_data/table.txt"}
     assert "splitbrain/py.typed" in expected, "without it, type checkers ignore an installed copy"
 
 
@@ -64,8 +63,18 @@ def test_an_editable_install_restores_the_links_of_a_zip(unpacked):
     create(unpacked / "splitbrain.egg-info/PKG-INFO")
     build("editable", unpacked)
     assert not list(unpacked.glob("*.egg-info")), "pytest would take the clone for a plugin"
-    assert STARTUP_FILE in read_wheel(unpacked)
+    assert (unpacked / ".editable/splitbrain").samefile(unpacked / "splitbrain")
     assert all((unpacked / "splitbrain" / name).samefile(unpacked / name) for name in DIRECTORIES)
+
+
+def test_an_editable_install_is_a_plain_path_with_only_our_package(clone):
+    """Editors and type checkers read the paths in a .pth file, and cannot follow an import hook."""
+    build("editable", clone)
+    (name,) = read_wheel(clone)
+    with zipfile.ZipFile(next(clone.glob("dist/*.whl"))) as wheel:
+        directory = Path(wheel.read(name).decode().strip())
+    assert name.endswith(".pth") and [one.name for one in directory.iterdir()] == ["splitbrain"]
+    assert (directory / "splitbrain/harness/test.py").samefile(clone / "harness/test.py")
 
 
 def test_an_editable_install_keeps_a_file_that_is_no_link(unpacked):

@@ -14,9 +14,9 @@ from typing import Any
 
 import pytest
 
-from splitbrain._compat.schedules import EventTriggeredNemesis
 from splitbrain.harness import options as run_options
 from splitbrain.harness.faults.kinds import KINDS
+from splitbrain.harness.faults.plan_text import parse_place
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.options import resolve, validate
 from splitbrain.harness.systems import Options, System
@@ -29,11 +29,11 @@ from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.harness.worlds.netns.cluster import Netns
 from splitbrain.harness.worlds.sim import Sim
-from splitbrain.nemesis import NemesisError
+from splitbrain.nemesis import NemesisError, moments
 from splitbrain.nemesis.maintenance import OPERATION, MaintenanceNemesis
 from splitbrain.nemesis.simple import SimpleNemesis
 from splitbrain.nemesis.upgrade import UpgradeNemesis
-from tests.support.nemeses import ALL, NODES, Watched, on_cluster, package, starts
+from tests.support.nemeses import ALL, NODES, Watched, on_cluster, package, start_at_moment, starts
 
 UPGRADED = Options(nodes=NODES, servers=5, extra={"a": "1"}, upgrade_to=("next --fast", "b=2", "a=3"))
 
@@ -294,8 +294,9 @@ def test_proconsul_goes_over_to_what_its_files_define_and_keeps_what_was_registe
 def test_a_fault_comes_when_a_line_appears_and_hits_who_said_it(tmp_path: Path) -> None:
     async def work(cluster: Watched, environment: Environment) -> None:
         cluster.get_log_path("n4").write_text("snapshot 1 taken\n")  # before the nemesis waits for it
-        kill = EventTriggeredNemesis(SimpleNemesis(KINDS["kill"]), "log:snapshot")
-        killing = asyncio.create_task(kill.invoke(environment, Operation("start-kill", "one")))
+        kill = SimpleNemesis(KINDS["kill"])
+        start = Operation("start-kill", "one")
+        killing = asyncio.create_task(start_at_moment(kill, "log:snapshot", environment, start))
         await asyncio.sleep(0.05)
         assert not killing.done()
         with cluster.get_log_path("n3").open("a") as log:
@@ -318,8 +319,8 @@ def test_a_fault_comes_right_after_an_election_which_is_seen_to(tmp_path: Path) 
                 return next(leaders)
 
         environment = replace(environment, system=Electing())
-        told = await EventTriggeredNemesis(SimpleNemesis(KINDS["kill"]), "election").invoke(
-            environment, Operation("start-kill", "leader")
+        told = await start_at_moment(
+            SimpleNemesis(KINDS["kill"]), "election", environment, Operation("start-kill", "leader")
         )
         assert (told["nodes"], told["moment"]) == (["n2"], "election")
         assert [one.node for one in cluster.exits] == [before, "n2"]
@@ -332,11 +333,11 @@ def test_a_moment_that_does_not_come_is_told(tmp_path: Path, monkeypatch: pytest
     monkeypatch.setattr("splitbrain.nemesis.moments.MOMENT_TIMEOUT_SECONDS", 0.02)
 
     async def work(cluster: Watched, environment: Environment) -> None:
-        told = await EventTriggeredNemesis(SimpleNemesis(KINDS["kill"]), "log:rain").invoke(
-            environment, Operation("start-kill", "one")
+        told = await start_at_moment(
+            SimpleNemesis(KINDS["kill"]), "log:rain", environment, Operation("start-kill", "one")
         )
         assert (told["note"], told["missed"]) == ("log:rain did not come within 0.02 s", True)
 
     on_cluster(tmp_path, work)
     with pytest.raises(NemesisError, match="no trigger 'lunch'; there are election, action, and log:TEXT"):
-        EventTriggeredNemesis(SimpleNemesis(KINDS["kill"]), "lunch")
+        moments.build_trigger(parse_place("lunch"), False, ())

@@ -9,7 +9,6 @@ from types import SimpleNamespace
 import pytest
 
 from splitbrain import Op, Operation, Options
-from splitbrain._compat.schedules import EventTriggeredNemesis
 from splitbrain.harness.run import aftermath
 from splitbrain.harness.run.problems import Problems
 from splitbrain.harness.test import Environment
@@ -19,6 +18,7 @@ from splitbrain.nemesis import FaultTiming, moments, partition, targets
 from splitbrain.nemesis.clock import ClockNemesis
 from splitbrain.nemesis.sequences import schedule_fault_sequence
 from tests.nemesis.probe_system import ProbeSystem
+from tests.support.nemeses import start_at_moment
 from tests.support.privileges import require_fuse, require_real_processes
 
 NODES = ("n1", "n2", "n3")
@@ -71,10 +71,13 @@ def test_a_leader_that_was_killed_for_an_election_restarts_however_long_it_takes
 
     async def work(cluster, environment):
         await cluster.start("n1", ["sleep", "1000"], {})
-        nemesis = EventTriggeredNemesis(partition.PartitionNemesis(), "election")
+        nemesis = partition.PartitionNemesis()
         while not cluster.exits:
-            await nemesis.invoke(
-                replace(environment, system=SlowStart()), Operation("start-partition", value)
+            await start_at_moment(
+                nemesis,
+                "election",
+                replace(environment, system=SlowStart()),
+                Operation("start-partition", value),
             )
         assert cluster.is_process_running("n1")
 

@@ -124,7 +124,7 @@ def test_a_node_that_exits_after_an_error_is_restarted(tmp_path):
         assert await probes.ask("n1", "write", "x") == "ENOSPC"
         exited = asyncio.Event()
         probes.cluster.on_exit(lambda _: exited.set())
-        async with probes.stream("n1") as (_, writer):
+        async with probes.open_connection("n1") as (_, writer):
             writer.write(b'["exit", 1]\n')
             await exited.wait()
         assert await probes.ask("n1", "write", "y") is None

@@ -9,7 +9,11 @@ from splitbrain import Nemesis
 from splitbrain.harness import store
 from splitbrain.harness.assembly import build_test
 from splitbrain.harness.cli import main
-from splitbrain.harness.faults.timeline import faults, list_cluster_fault_states, list_effective_faults
+from splitbrain.harness.faults.timeline import (
+    list_cluster_fault_states,
+    list_effective_faults,
+    list_injected_faults,
+)
 from splitbrain.harness.history import History
 from splitbrain.harness.scenarios.scenario import simulate, simulate_seed
 from splitbrain.harness.simulation.sweep import SweepPlan
@@ -124,7 +128,7 @@ class Pause(Nemesis):
 def test_a_users_fault_is_not_taken_for_the_built_in_one_of_the_same_name():
     played = run(f"{__name__}:Pause")
     assert played.results.outcome == "valid", played.results.summary
-    assert {fault.kind for fault in faults(played.history)} == {"own-pause"}
+    assert {fault.kind for fault in list_injected_faults(played.history)} == {"own-pause"}
 
 
 # --- The nemesis aims at what is there
@@ -147,7 +151,7 @@ def test_a_kind_that_missed_is_drawn_again_after_the_time_limit():
             break
     else:
         pytest.fail("no seed missed")
-    assert len(faults(played.history)) > len(list_effective_faults(played.history)) > 0
+    assert len(list_injected_faults(played.history)) > len(list_effective_faults(played.history)) > 0
     assert played.results.outcome == "valid", played.results.summary
 
 
@@ -181,7 +185,7 @@ def test_a_kill_lands_in_the_defragmentation_of_one_of_three_nodes(tmp_path):
     options = ["--system=etcd", "--nodes=3", "--workload=set", "--rate=20", "--time-limit=6", "--interval=1"]
     options += ["--nemesis=maintenance:defragmentation,kill:one", "--moment=log:defragmenting"]
     assert main(["test", *options, f"--store={tmp_path}"]) == 0
-    done = faults(History.read(tmp_path / "latest" / "history.jsonl"))
+    done = list_injected_faults(History.read(tmp_path / "latest" / "history.jsonl"))
     kills = [fault for fault in done if fault.kind == "kill"]
     assert kills and not any(fault.value.get("missed") for fault in kills)
     actions = [fault for fault in done if fault.kind == "maintenance"]

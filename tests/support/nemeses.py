@@ -10,6 +10,9 @@ from typing import Any
 
 from splitbrain import nemesis
 from splitbrain.harness import generator as gen
+from splitbrain.harness.faults.plan import PlannedFault
+from splitbrain.harness.faults.plan_text import parse_place
+from splitbrain.harness.faults.timeline import parse_fault_name
 from splitbrain.harness.generator.simulate import filter_invocations, simulate_successes
 from splitbrain.harness.history import Op
 from splitbrain.harness.systems import Options
@@ -18,6 +21,8 @@ from splitbrain.harness.test import Environment, Package
 from splitbrain.harness.worlds import CAPABILITIES, Link, Shape
 from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.worlds.memory import MemoryCluster
+from splitbrain.nemesis import moments
+from splitbrain.nemesis.aiming import AimedFault, RecentEvents
 
 ALL = frozenset(CAPABILITIES) - SYSCALL_CAPABILITIES
 """The capabilities that clusters without real processes can stand in for."""
@@ -28,6 +33,15 @@ def package(names: str, capabilities: frozenset[str] = ALL, nodes: int = 5, seco
     return nemesis.build_package(
         names, capabilities=capabilities, nodes=nodes, timing=nemesis.FaultTiming(seconds), seed=1
     )
+
+
+async def start_at_moment(injector, moment, environment, operation):
+    """Wait for the moment, as a plan's trigger does, and start the operation's fault then."""
+    kind, trigger = parse_fault_name(operation.f), moments.build_trigger(parse_place(moment), False, ())
+    aimed = AimedFault(PlannedFault(kind, trigger=trigger), injector, kind)
+    if aimed.fault.awaited:
+        await aimed.watch(environment, RecentEvents(), None)
+    return await aimed.start(environment, operation)
 
 
 class Watched(MemoryCluster):

@@ -48,13 +48,11 @@ MODULES = {
     "splitbrain.harness.history.writers": ["write_edn"],
     "splitbrain.harness.limits": ["LimitExceeded"],
     "splitbrain.harness.scenarios.fault_script": ["FaultScript", "ScriptStep"],
-    "splitbrain.harness.shrinking.script_runs": ["repeat_script"],
     "splitbrain.harness.campaigns.shrinking.script_runs": ["repeat_script"],
     "splitbrain.harness.scenarios.scenario": ["Fault", "PacketOrDiskFault", "Scenario", "simulate"],
     "splitbrain.harness.scenarios.script": ["Invocation"],
     "splitbrain.harness.simulation.strategies": None,
     "splitbrain.harness.systems": None,
-    "splitbrain.harness.systems.clients": ["Locating"],
     "splitbrain.harness.systems.lookups": ["LeaderLookup"],
     "splitbrain.harness.verdict": ["pick_most_severe_validity"],
     "splitbrain.harness.worlds": ["BaseCluster", "CAPABILITIES", "CommandResult", "InjectionError", "World"],
@@ -194,12 +192,8 @@ def _name_in(line):
 
 
 def _problem(owner, line):
-    from splitbrain._compat.renamed import get_renamed_methods
-
     if line.startswith("requires:"):
-        # An implementation may define a renamed method under its old name: see tests/compat/test_renamed.py.
-        new_names = {get_renamed_methods(owner).get(name) for name in line.split()}
-        added = (_required_members(owner) or set()) - set(line.split()) - new_names
+        added = (_required_members(owner) or set()) - set(line.split())
         return added and f"existing implementations lack {', '.join(sorted(added))}"
     name = _name_in(line)
     if not hasattr(owner, name) and not (inspect.isclass(owner) and name in _members(owner)):
@@ -262,7 +256,7 @@ def interfaces():
     found |= {
         "worlds": list(registry.WORLDS),
         "systems": list(registry.SYSTEMS),
-        "workloads": workloads.named("all"),
+        "workloads": workloads.parse_workload_names("all"),
         "models": [*MODELS, *catalogue.NAMES],
     }
     return found | {f"route {path}": list(route.methods) for path, route in sorted(ROUTES.items())}

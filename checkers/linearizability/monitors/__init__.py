@@ -38,15 +38,12 @@ from splitbrain.checkers.linearizability.monitors._calls import (
 )
 
 __all__ = [
-    "Ambiguous",
     "CallColumns",
-    "Calls",
     "Monitor",
     "MonitorCannotDecide",
     "Rows",
     "Violation",
     "find_monitor_for_model",
-    "monitor_of",
 ]
 
 
@@ -79,9 +76,3 @@ def find_monitor_for_model(model: Model) -> Monitor | None:
     # A subclass may behave differently, so it has no monitor. A custom initial state is also left to the
     # search.
     return monitors.get(type(model)) if model.initial == type(model).initial else None
-
-
-# Earlier names.
-monitor_of = find_monitor_for_model
-Ambiguous = MonitorCannotDecide
-Calls = CallColumns

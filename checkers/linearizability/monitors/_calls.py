@@ -105,15 +105,6 @@ class CallColumns:
         rows = sorted({int(self.rows[at]) for at in positions})
         return Violation(kind, summary, rows, int(self.rows[stuck]))
 
-    # Earlier names.
-    are = mask_operations_by_function
-    describe = describe_operation
-    of = from_history
-    violation = build_violation
-
-    # The names of earlier releases.
-    crashed = crashed_mask
-
 
 Monitor = Callable[[CallColumns], Violation | None]
 """A function that checks one object. Raises MonitorCannotDecide, or `models.ModelFailed` for a malformed

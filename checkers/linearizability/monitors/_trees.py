@@ -143,7 +143,3 @@ def pop_first_zero(min_tree: Tree, lazy_additions: Tree, first: int, end: int) -
         min_tree[node] = min(min_tree[2 * node], min_tree[2 * node + 1]) + lazy_additions[node]
         node //= 2
     return position
-
-
-# Earlier names.
-set_value = set_leaf_value

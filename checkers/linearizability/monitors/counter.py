@@ -197,8 +197,3 @@ def find_first_impossible_read(
                 done[add] = True
                 count += 1
     return -1, -1
-
-
-# Earlier names.
-first_misread = find_first_impossible_read
-monitor = check_counter

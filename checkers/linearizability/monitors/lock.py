@@ -156,8 +156,3 @@ def group_into_ownership_periods(
         elif not acquires[at] and not crashed[at]:
             return NOT_HELD, at, -1, hold_of, holds
     return NO_VIOLATION, -1, -1, hold_of, holds[:found]
-
-
-# Earlier names.
-held = group_into_ownership_periods
-monitor = check_lock

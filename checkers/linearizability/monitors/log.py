@@ -215,7 +215,3 @@ def _check_real_time_order(records: _LogRecords) -> Violation | None:
         why = f"the later operation saw no record at offset {cause_place}"
     summary = f"{calls.describe_operation(one)}, and afterwards {calls.describe_operation(cause)}; but {why}."
     return calls.build_violation(kind, summary, [one, cause], cause)
-
-
-# Earlier names.
-monitor = check_log

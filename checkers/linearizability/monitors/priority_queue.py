@@ -256,9 +256,3 @@ def compute_removal_deadlines(
             if events[at] == 0 and at < horizon:
                 following[at] = at + 1
     return found
-
-
-# Earlier names.
-first_moments = compute_earliest_removal_moments
-deadlines = compute_removal_deadlines
-monitor = check_priority_queue

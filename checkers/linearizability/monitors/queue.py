@@ -122,8 +122,3 @@ def find_overtaken_element(
         if latest >= 0 and take_start[latest] > take_finish[element]:
             return latest, element
     return -1, -1
-
-
-# Earlier names.
-overtaken = find_overtaken_element
-monitor = check_queue

@@ -63,7 +63,3 @@ def _find_operations_exceeding_permits(
     begin = int(begins[excess[0]]) if len(excess) else -1  # -1: since the beginning
     same, opposite = same[calls.start[same] >= begin], opposite[calls.finish[opposite] > begin]
     return same.tolist(), opposite.tolist()
-
-
-# Earlier names.
-monitor = check_semaphore

@@ -383,8 +383,3 @@ def _build_incomparable_reads_violation(
         "each has an element that the other lacks."
     )
     return calls.build_violation("Reads disagree", summary, [one, other], other)
-
-
-# Earlier names.
-first_misplaced = find_unlinearizable_set_operation
-monitor = check_set

@@ -419,8 +419,3 @@ def _set_pop_deadlines(
             return
         set_leaf_value(without_deadline, element, NONE)
         deadlines[element], causing_steps[element] = deadline, causing_step
-
-
-# Earlier names.
-unnest = check_lifo_order
-monitor = check_stack

@@ -43,7 +43,7 @@ from splitbrain.harness.store.night import EntryRecord
 from splitbrain.harness.store.redaction import redact_setting
 from splitbrain.harness.systems import (
     Exemption,
-    Operated,
+    Maintainable,
     Options,
     Promise,
     Reconfigurable,
@@ -275,7 +275,7 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
     widest = {count: fill_in_options(given, nemesis="all", nodes=count) for count in dict.fromkeys(nodes)}
     largest = widest[max(widest, key=lambda count: count or 0)]
     validate.validate_options(largest)
-    names = workloads.named(given.workload or "all")
+    names = workloads.parse_workload_names(given.workload or "all")
     promises = _find_promises_by_workload(largest, names, is_named=given.workload not in (None, "all"))
     promised, guarantees = [*promises], [*promises.values()]
     test, world = _build_test(largest, promised[0]), resolve.build_world(largest)
@@ -449,7 +449,7 @@ def _explain_missing_abilities(system: System, *, is_described: bool) -> dict[st
         return {} if _has_leader(system) else {LEADER_FAULTS: "the adapter has no `fetch_leader_node`"}
     tables = (
         (LEADER_FAULTS, "[leader]", _has_leader(system)),
-        (MAINTENANCE.name, "[maintenance]", isinstance(system, Operated)),
+        (MAINTENANCE.name, "[maintenance]", isinstance(system, Maintainable)),
         (MEMBERSHIP.name, "[membership] with `join` and `remove`", isinstance(system, Reconfigurable)),
     )
     return {name: f"the system file has no {table}" for name, table, is_there in tables if not is_there}
@@ -484,7 +484,7 @@ def build_placeholder_trials(fixed: Sequence[str]) -> list[EntryRecord]:
             options=[*fixed, f"--workload={name}"],
             seed=0,
         )
-        for name in workloads.named(parse_run_options(fixed, "hunt").workload or "register")
+        for name in workloads.parse_workload_names(parse_run_options(fixed, "hunt").workload or "register")
     ]
 
 
@@ -527,7 +527,7 @@ def _iter_search_space_errors(system: System, declared: SearchSpace) -> Iterator
 
 
 def _list_operations(system: System) -> Sequence[str]:
-    return system.operations if isinstance(system, Operated) else ()
+    return system.operations if isinstance(system, Maintainable) else ()
 
 
 def _list_node_counts(options: RunOptions, declared: SearchSpace) -> Sequence[int | None]:

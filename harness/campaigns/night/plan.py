@@ -254,7 +254,7 @@ def _build_claim_entries(overrides: Sequence[str], seed: int) -> Iterator[EntryR
     for test in (*claims.TESTS, claims.READDRESS):
         with suppress(PlanError, WrongOption, UnknownName):
             options, _ = resolve.fill_in_world(parse_run_options([*test.arguments, *overrides], "test"))
-            is_wanted = test.workload in workloads.named(options.workload or "all")
+            is_wanted = test.workload in workloads.parse_workload_names(options.workload or "all")
             if is_wanted and test.is_run_by(_describe_entry(options, test.workload, seed)):
                 options = replace(options, workload=test.workload)
                 validate.validate_options(options)
@@ -352,7 +352,7 @@ def _list_workloads(options: RunOptions) -> list[str]:
     description = None if options.workload else resolve.read_system_file(options)
     if description is not None and description.promises:
         return [*description.promises]
-    return workloads.named(options.workload or "all")
+    return workloads.parse_workload_names(options.workload or "all")
 
 
 def _is_promised(options: RunOptions, workload: str, seed: int) -> bool:
@@ -548,12 +548,12 @@ _FIELD_PREFIXES = tuple(f"--{name}=" for name in _KEYS)
 def _check_nemesis(spec: Spec) -> None:
     """Raise PlanError if `--nemesis` would be invalid even in a world that supports every fault."""
     from splitbrain import nemesis
-    from splitbrain.harness.systems import ABILITIES, Operated
+    from splitbrain.harness.systems import ABILITIES, Maintainable
     from splitbrain.harness.worlds import CAPABILITIES
     from splitbrain.nemesis.maintenance import OPERATION
 
     system = registry.create_system(spec.system)
-    operations = [OPERATION + name for name in system.operations] if isinstance(system, Operated) else []
+    operations = [OPERATION + name for name in system.operations] if isinstance(system, Maintainable) else []
     everything = frozenset([*CAPABILITIES, *ABILITIES, *operations, *["upgrade"] * bool(spec.upgrade_to)])
     timing = nemesis.FaultTiming(
         spec.time_limit, 1.0, 1.0, nodes=tuple(spec.nodes), roles=assembly.find_roles(spec)

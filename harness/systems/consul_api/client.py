@@ -21,7 +21,6 @@ from urllib.parse import quote
 
 import msgspec
 
-from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness.history import VersionedValue
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import ErrorCode, Indeterminate, Refused
@@ -73,7 +72,7 @@ class ServesConsulApi(Protocol):
     def open_http_client(self, cluster: Cluster, options: Options, node: str) -> HttpClient: ...
 
 
-class ConsulKV(metaclass=KeepsOldNames):
+class ConsulKV:
     """One client's connection to Consul's KV interface. Values are stored as JSON."""
 
     resends = False
@@ -499,7 +498,3 @@ def check_response(answer: HttpResponse, *, resent: bool = False) -> HttpRespons
     raise (Refused if proven and not resent else Indeterminate)(
         f"{answer.status} {text}", status=answer.status
     )
-
-
-# The name in earlier releases.
-checked = check_response

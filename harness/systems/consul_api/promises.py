@@ -194,7 +194,7 @@ def _build_kv_workload_promises(options: Options, max_stale_seconds: float | Non
         "leader": Promise(
             "After each renewal, the holder of a key is the only holder for its session's TTL. Each holder "
             "has a greater index than all earlier holders."
-            + ("" if reads.fresh else " A read may show an earlier holder."),
+            + ("" if reads.forbids_stale_reads else " A read may show an earlier holder."),
             model=reads.model,
         ),
         "semaphore": Promise("Holders never exceed the limit, as long as their sessions cannot have ended."),

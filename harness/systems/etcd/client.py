@@ -9,7 +9,6 @@ from typing import Any
 
 import msgspec
 
-from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness.history import VersionedValue
 from splitbrain.harness.systems.clients import NOT_SENT, ErrorCode, Indeterminate, Refused
 from splitbrain.harness.systems.etcd.auth import EtcdPermissions
@@ -32,7 +31,7 @@ LOCK_SECONDS = 2
 Connect = Callable[[], Awaitable[tuple[asyncio.StreamReader, asyncio.StreamWriter]]]
 
 
-class EtcdKV(EtcdPermissions, EtcdObjects, metaclass=KeepsOldNames):
+class EtcdKV(EtcdPermissions, EtcdObjects):
     """One client's connection to one etcd member. Values are stored as JSON.
 
     Each watch needs its own connection, which the callback `connect` opens. `tokens` caches the

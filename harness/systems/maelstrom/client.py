@@ -9,7 +9,6 @@ from typing import Any
 
 import msgspec
 
-from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness.history import UNSUPPORTED
 from splitbrain.harness.systems.clients import NOT_SENT, ErrorCode, Indeterminate, Refused
 from splitbrain.harness.systems.maelstrom.hub import RelayHub
@@ -20,7 +19,7 @@ _NAMED_KEYS = range(10**9, 2 * 10**9)
 """The integers for keys with a longer name. They lie above all counted keys, and fit into 32 bits."""
 
 
-class MaelstromClient(metaclass=KeepsOldNames):
+class MaelstromClient:
     """A workload's client that sends Maelstrom requests to one node, through the `RelayHub`."""
 
     def __init__(self, hub: RelayHub, node: str) -> None:

@@ -21,7 +21,6 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Any
 
-from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness.history import VersionedValue
 from splitbrain.harness.systems import MembershipBounds, Options, Promise, System
 from splitbrain.harness.systems.clients import KV, Refused
@@ -135,7 +134,7 @@ class Memory(System):
         return 5.0  # recovery is instant, but on a busy machine clients need time to reach every node
 
 
-class MemoryKV(metaclass=KeepsOldNames):
+class MemoryKV:
     """A client of one node. It implements `KV` and most other client protocols."""
 
     __slots__ = ("_cluster", "_fault", "_node", "_stale", "_table", "_watch")

@@ -20,7 +20,6 @@ from pymongo.errors import PyMongoError, ServerSelectionTimeoutError
 from pymongo.read_concern import ReadConcern
 from pymongo.write_concern import WriteConcern
 
-from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness.systems.clients import ErrorCode, Indeterminate, Refused
 
 DATABASE, COLLECTION = "splitbrain", "kv"
@@ -33,7 +32,7 @@ _DUPLICATE_KEY = 11000
 Document = dict[str, Any]
 
 
-class MongoKV(metaclass=KeepsOldNames):
+class MongoKV:
     """A workload's client, with one session. Implements `KV`, `InteractiveTransactions` and `Counting`.
 
     Transactions have the read concern `snapshot`, and other reads have `read_concern`.

@@ -278,7 +278,3 @@ def translate_errors() -> Iterator[None]:
         raise Refused(str(error)) from error  # no server received it, or the server rejected it
     except (Error, OSError) as error:
         raise Indeterminate(str(error)) from error
-
-
-# The name in earlier releases.
-outcomes = translate_errors

@@ -10,7 +10,6 @@ import psycopg
 from psycopg.conninfo import conninfo_to_dict
 from psycopg.types.json import Jsonb
 
-from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness.systems.clients import ErrorCode, Indeterminate, Refused
 
 CONNECT_SECONDS = 2
@@ -20,7 +19,7 @@ _THINK_CHANCE = 1 / 6
 _INSERT = "INSERT INTO kv VALUES (%(key)s, %(value)s)"
 
 
-class PostgresClient(metaclass=KeepsOldNames):
+class PostgresClient:
     """A workload's client of PostgreSQL. It implements `KV`, `InteractiveTransactions`, `UniqueIds` and
     `Counting`.
 

@@ -10,7 +10,6 @@ import asyncio
 import subprocess
 import sys
 from collections.abc import Collection, Mapping, Sequence
-from functools import cached_property
 from random import Random
 from typing import Any
 
@@ -96,7 +95,7 @@ class Proconsul(System):
     search_space = SEARCH_SPACE
     _kv_type = ConsulKV
     packages: tuple[str, ...] = (
-        *("httptools", "msgpack", "msgspec", "sortedcontainers", "uvicorn", "uvloop"),
+        *("httptools", "msgpack", "msgspec", "sortedcontainers", "uvloop"),
         *("cryptography", "dns", "re2"),  # imported on first use
     )
 
@@ -119,11 +118,6 @@ class Proconsul(System):
 
     def get_maintenance_operator(self) -> Operator:
         """Return the object that performs maintenance operations, and tracks the rotation of keys."""
-        return self._maintenance
-
-    @cached_property
-    def operator(self) -> Operator:
-        """The name of `get_maintenance_operator()` in 0.2.0. A subclass may use it for anything else."""
         return self._maintenance
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
@@ -582,11 +576,3 @@ class Proconsul(System):
 
     def get_max_recovery_seconds(self, options: Options) -> float:
         return timing.compute_max_recovery_seconds(options)
-
-
-def __getattr__(name: str) -> Any:
-    """Find the names that earlier releases had here, and that `consul_api.timing` has now."""
-    name = "compute_failure_detection_bounds" if name == "detection" else name
-    if name.startswith("_") or not hasattr(timing, name):
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    return getattr(timing, name)

@@ -18,7 +18,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness import remedies
 from splitbrain.harness.history import VersionedValue
 from splitbrain.harness.systems import Exemption, Options, Promise, System, await_nodes
@@ -185,7 +184,7 @@ class PySyncObj(System):
         return 15.0 + float(conf.get("connectionTimeout", 3.5)) + float(conf.get("connectionRetryTime", 5.0))
 
 
-class PySyncObjClient(metaclass=KeepsOldNames):
+class PySyncObjClient:
     """A workload's client of one node. Implements `KV`, `Counting`, `UniqueIds` and one-shot transactions."""
 
     def __init__(self, http: HttpClient, is_stale: bool) -> None:

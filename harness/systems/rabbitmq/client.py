@@ -115,7 +115,3 @@ def translate_errors(otherwise: type[Exception]) -> Iterator[None]:
         raise Refused(str(error)) from error
     except (AMQPError, OSError) as error:
         raise otherwise(str(error) or type(error).__name__) from error
-
-
-# The name in earlier releases.
-outcomes = translate_errors

@@ -7,7 +7,6 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, cast
 
-from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
 from splitbrain.harness.systems.redis.objects import RedisObjects
 from splitbrain.harness.worlds.endpoints import USUAL, Endpoints
@@ -35,7 +34,7 @@ end
 return found"""
 
 
-class RedisKV(RedisObjects, metaclass=KeepsOldNames):
+class RedisKV(RedisObjects):
     """A workload's key-value client for Redis. It stores values as JSON.
 
     It connects to the current master, and stays with that node even after a failover. The argument `replicas`

@@ -367,7 +367,3 @@ class _Connection(asyncio.Protocol):
             self._answer.set_result(
                 HttpResponse(self._status, self._headers, b"".join(self._body), self._closed_after)
             )
-
-
-# The names of earlier releases.
-Answer = HttpResponse

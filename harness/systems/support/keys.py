@@ -13,7 +13,6 @@ from typing import Any
 
 import msgspec
 
-from splitbrain._compat.renamed import CLIENT_METHODS, accept_old_client_names
 from splitbrain.harness.history import VersionedValue
 
 _SINGLE_KEY_METHODS = (
@@ -68,7 +67,6 @@ class KeyPrefixClient:
     client."""
 
     def __init__(self, prefix: str, client: Any) -> None:
-        accept_old_client_names(client)
         self._client = client
         below = _KeyPrefixingMethods(prefix, client)
         for name in _SINGLE_KEY_METHODS:
@@ -77,8 +75,6 @@ class KeyPrefixClient:
         vars(self).update(
             {name: getattr(below, name) for name in _MULTI_KEY_METHODS if hasattr(client, name)}
         )
-        # Otherwise a call by an old name would reach the client without the prefix.
-        vars(self).update({old: vars(self)[new] for old, new in CLIENT_METHODS.items() if new in vars(self)})
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._client, name)
@@ -143,8 +139,3 @@ def decode_base64_value(value: str | None) -> Any:
         return msgspec.json.decode(data)
     except msgspec.DecodeError:
         return data.decode(errors="backslashreplace")
-
-
-# The names in earlier releases.
-Below = KeyPrefixClient
-legible = decode_base64_value

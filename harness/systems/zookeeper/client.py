@@ -15,7 +15,6 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
-from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness.systems.clients import ErrorCode, Indeterminate, Refused
 from splitbrain.harness.systems.lifecycle import CONFIG, RequestTable
 from splitbrain.harness.worlds.endpoints import USUAL, Endpoints
@@ -94,7 +93,7 @@ class _Session:
             raise Indeterminate(f"{type(error).__name__} {error}") from error
 
 
-class ZooKeeperKV(_Session, metaclass=KeepsOldNames):
+class ZooKeeperKV(_Session):
     """A workload's key-value client for ZooKeeper. It stores values as JSON.
 
     With `sync=True`, `read` first sends a `sync` request, which makes the server catch up with the leader.

@@ -24,11 +24,8 @@ from splitbrain.harness.worlds.conformance.suite import (
     CHECKS,
     DAEMON_PORT,
     PROBE,
-    Check,
     ConformanceCheck,
     ProbeClient,
-    Probes,
-    checks_of,
     list_applicable_checks,
 )
 
@@ -36,11 +33,8 @@ __all__ = [
     "CHECKS",
     "DAEMON_PORT",
     "PROBE",
-    "Check",
     "ConformanceCheck",
     "ProbeClient",
-    "Probes",
-    "checks_of",
     "clients",
     "links",
     "list_applicable_checks",

@@ -10,7 +10,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from splitbrain._compat.renamed import accept_old_names
 from splitbrain.harness.worlds import Cluster, Link, World
 
 NODES = ("n1", "n2", "n3")
@@ -244,9 +243,6 @@ class ConformanceCheck:
         finally:
             await cluster.close()
 
-    # The names of earlier releases.
-    closes = closes_cluster
-
 
 CHECKS: list[ConformanceCheck] = []
 """All registered checks."""
@@ -281,7 +277,6 @@ class ProbeClient:
     requests."""
 
     def __init__(self, cluster: Cluster, probe: Sequence[str] | None = None) -> None:
-        accept_old_names(cluster, Cluster)
         self.cluster = cluster
         self._probe = probe
         self._rounds = 0
@@ -384,13 +379,6 @@ class ProbeClient:
         passing = await self.find_working_links(links)
         assert passing == set(links), f"{sorted(passing)} pass instead of {sorted(links)}"
 
-    # The names of earlier releases.
-    dials = try_connect_nodes
-    refuses = is_refusing_connections
-    links_that_pass = find_working_links
-    stream = open_connection
-    assert_passing = assert_only_links_work
-
 
 async def send_probe_request(
     reader: asyncio.StreamReader, writer: asyncio.StreamWriter, *request: Any
@@ -423,9 +411,3 @@ async def assert_closed(reader: asyncio.StreamReader) -> None:
             assert await reader.read() == b""
         except ConnectionResetError:
             pass
-
-
-# The names of earlier releases.
-checks_of = list_applicable_checks
-Check = ConformanceCheck
-Probes = ProbeClient

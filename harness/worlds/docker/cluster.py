@@ -14,7 +14,6 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
-from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness import remedies
 from splitbrain.harness.worlds import DEFAULT_PACKAGES, CommandResult, SetupError, SystemOptions, fast_loop
 from splitbrain.harness.worlds.capabilities import REQUEST_FAULTS
@@ -73,7 +72,7 @@ _WITH_DISKS: Mapping[str, Sequence[str]] = {
 """The privileges that a node's container needs to mount its FUSE disk and set its interface down."""
 
 
-class Docker(metaclass=KeepsOldNames):
+class Docker:
     """The `docker` world.
 
     Implements `World`, `ConfigurableWorld`, `WorldWithLazyFaultSetup`, `PackageInstallingWorld`,

@@ -3,10 +3,3 @@
 One helper process (`hub`) creates a user namespace with a bridge, and pyroute2 creates the links. Each node
 also has its own temporary directories (`temporary`) and resolver (`resolver`).
 """
-
-from typing import TYPE_CHECKING
-
-from splitbrain._compat.finder import forward_names
-
-if not TYPE_CHECKING:
-    __getattr__ = forward_names(__name__)

@@ -36,7 +36,6 @@ from typing import Any, NamedTuple, TypeVar
 from weakref import WeakSet
 
 from splitbrain import ROOT
-from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness import limits, remedies
 from splitbrain.harness.worlds import (
     CommandResult,
@@ -104,7 +103,7 @@ _CLIENT_PROGRAM = "the client program"
 _hub_server: HubServer | None = None
 
 
-class Netns(metaclass=KeepsOldNames):
+class Netns:
     """The `netns` world.
 
     Implements `World`, `ConfigurableWorld`, `WorldWithLazyFaultSetup`, `TrafficShapingWorld`,

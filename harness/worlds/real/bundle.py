@@ -29,7 +29,7 @@ from splitbrain.harness import remedies
 PREFIX = "/splitbrain"
 """The directory under which the bundle is installed in a third-party image."""
 
-TOP_LEVEL = ("__init__.py", "_compat", "_pipes.py")
+TOP_LEVEL = ("__init__.py", "_pipes.py", "_pytest_setup.py")
 """The files of `splitbrain` that all its packages share."""
 _PACKAGES = (*TOP_LEVEL, "harness", "impl")
 HUB_PACKAGES = ("hpack",)

@@ -17,7 +17,6 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from splitbrain._compat.renamed import CLIENT_METHODS
 from splitbrain.harness.errors import Disconnected, Indeterminate, Refused, describe_exception
 from splitbrain.harness.worlds import ClientError, SetupError
 from splitbrain.harness.worlds.fast_loop import convert_real_to_loop_seconds
@@ -86,7 +85,6 @@ class ClientHostConnection:
         number = next(self._numbers)
         methods = await self._send_and_await_response("make", number, order)
         members = {method: _make_proxy_method(method) for method in methods}
-        members |= {old: members[new] for old, new in CLIENT_METHODS.items() if {old, new} <= members.keys()}
         return type(name, (_ClientProxy,), {**members, "close": _ClientProxy.close})(self, number)
 
     @property

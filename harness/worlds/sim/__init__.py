@@ -19,7 +19,6 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any, TypeVar
 
-from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.sim import sandbox
 from splitbrain.harness.worlds.sim.cluster import SIM_CAPABILITIES, SimCluster
@@ -33,7 +32,7 @@ _Result = TypeVar("_Result")
 NODES_MAX = 65_000
 
 
-class Sim(metaclass=KeepsOldNames):
+class Sim:
     """The `sim` world. An instance runs one simulation at a time."""
 
     name = "sim"

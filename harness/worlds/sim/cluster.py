@@ -26,7 +26,6 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any
 
-from splitbrain._compat.renamed import KeepsOldNames, accept_old_names
 from splitbrain.harness.worlds import (
     CAPABILITIES,
     CommandResult,
@@ -96,7 +95,7 @@ class _Node:
         """The losses that were not yet taken, by whether a crash point caused them."""
 
 
-class SimCluster(metaclass=KeepsOldNames):
+class SimCluster:
     """A `Cluster` of simulated nodes.
 
     It does not support running commands on a node. Nor does it support clients that open their own sockets.
@@ -523,7 +522,6 @@ class SimCluster(metaclass=KeepsOldNames):
         kind = type(program)
         if kind not in self.watches:
             watch = self.watches[kind] = make()
-            accept_old_names(watch, InvariantChecker)
             if self._tells and isinstance(watch, ProtocolTraceRecorder):
                 watch.start_trace(self._loop.time)
             if isinstance(watch, WriteReporter):

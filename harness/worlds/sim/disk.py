@@ -406,6 +406,3 @@ class ProcessDiskView:
         await self._process.block_forever_if_dead()
         await self._disk.replace(name, data)
         await self._process.block_forever_if_dead()
-
-    # The name of earlier releases.
-    names = list_file_names

@@ -289,8 +289,6 @@ class ProcessNetwork:
         protocol.connection_made(socket)
         return socket
 
-    datagrams = open_datagram_endpoint  # users' programs may call it by the name of earlier releases
-
     def _choose_bind_address(self, address: Address, taken: Mapping[int, Any]) -> Address:
         host, port = address
         if host not in (ANY_ADDRESS, LOCAL_ADDRESS, self._host.address):

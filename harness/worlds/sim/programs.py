@@ -52,7 +52,6 @@ from pathlib import Path
 from types import CodeType, ModuleType
 from typing import Any, Protocol, runtime_checkable
 
-from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.sim import coverage
@@ -90,7 +89,7 @@ class Program(Protocol):
         ...
 
 
-class InvariantChecker(Protocol, metaclass=KeepsOldNames):
+class InvariantChecker(Protocol):
     """An invariant checker that inspects a cluster's processes after every step, and raises on a
     violation."""
 
@@ -273,8 +272,3 @@ def _add_script_directory_to_path(path: Path) -> Iterator[None]:
         yield
     finally:
         sys.path.remove(directory)
-
-
-# The names of earlier releases.
-Watch = InvariantChecker
-Ports = ProcessInterfaces

@@ -68,7 +68,3 @@ def detect_endless_callbacks(loop: SimulatedLoop) -> Iterator[None]:
     finally:
         signal.setitimer(signal.ITIMER_VIRTUAL, 0)
         signal.signal(signal.SIGVTALRM, signal.SIG_DFL)
-
-
-# The names of earlier releases.
-Endless = EndlessCallback

@@ -20,7 +20,6 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from splitbrain import ROOT
-from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness import limits, remedies
 from splitbrain.harness.worlds import (
     DEFAULT_PACKAGES,
@@ -73,7 +72,7 @@ _CLOCK_SECONDS_MAX = 2.0
 """The largest offset of a host's clock that causes no warning."""
 
 
-class Ssh(metaclass=KeepsOldNames):
+class Ssh:
     """The `ssh` world, selected with `--world=ssh --hosts=...`.
 
     Implements `World`, `ConfigurableWorld`, `WorldWithLazyFaultSetup`, `PackageInstallingWorld`,

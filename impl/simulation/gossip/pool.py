@@ -20,7 +20,6 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 
-from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.impl.gossip.config import LAN, MILLISECOND, SECOND, Config
 from splitbrain.impl.gossip.effects import Address, Effect, Member, MemberChanged, OpenStream, SendDatagram
 from splitbrain.impl.gossip.serf import Gossip, join_pool_without_messages
@@ -52,7 +51,7 @@ class LoggedEffect:
     effect: Effect
 
 
-class Pool(metaclass=KeepsOldNames):
+class Pool:
     """A simulated gossip pool, with methods to start agents, advance time, inject faults and inspect
     views."""
 

@@ -15,8 +15,9 @@ import numba
 import pytest
 from numba.core import event
 
-from splitbrain.harness.kernels.cache import _STATES_KEPT, COMPILING_MESSAGE, CompilationTimeTracker
+from splitbrain.harness.kernels.cache import _STATES_KEPT
 from splitbrain.harness.kernels.sources import SOURCES
+from splitbrain.harness.kernels.timing import COMPILING_MESSAGE, CompilationTimeTracker
 
 pytestmark = pytest.mark.xdist_group("compilation")  # a process that has loaded Numba is dear
 

@@ -14,7 +14,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import splitbrain.harness.report
-from splitbrain.checkers.linearizability._picture import picture as picture_of
+from splitbrain.checkers.linearizability._picture import build_diagram as picture_of
 from splitbrain.checkers.linearizability.models import MODELS
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.report import cycle, linearization

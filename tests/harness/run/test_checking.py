@@ -15,7 +15,7 @@ import pytest
 from splitbrain.checkers.faults import FaultEffectiveness
 from splitbrain.harness import report, store
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.kernels.cache import HEARD
+from splitbrain.harness.kernels.cache import COMPILATION
 from splitbrain.harness.kernels.timing import OVERHEAD
 from splitbrain.harness.results import check_and_write_results
 from splitbrain.harness.run.checking import (
@@ -211,9 +211,9 @@ def test_a_kernel_that_is_stuck_in_the_interpreter_times_out(monkeypatch) -> Non
 
 def test_what_a_checker_compiles_is_not_counted() -> None:
     def compile_first() -> Verdict:
-        HEARD.on_start()
+        COMPILATION.on_start()
         time.sleep(0.3)
-        HEARD.on_end()
+        COMPILATION.on_end()
         return VALID.work()
 
     assert run_checker_with_timeout(Says(compile_first), HISTORY, timeout=0.1).valid == "valid"

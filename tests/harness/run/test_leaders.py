@@ -6,7 +6,7 @@ import asyncio
 from typing import TYPE_CHECKING
 
 from splitbrain.harness import generator as gen
-from splitbrain.harness.faults.timeline import Fault, faults
+from splitbrain.harness.faults.timeline import Fault, list_injected_faults
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Refused
@@ -29,7 +29,7 @@ def partitioned(bench: Bench) -> list[Fault]:
     bench.change(time_limit=0.6)
     result, history = bench.drive()
     assert [problem for problem in result.problems if problem.kind == "harness"] == []
-    return faults(history)
+    return list_injected_faults(history)
 
 
 def test_it_is_asked_when_the_fault_begins_and_again_until_it_is_over(
@@ -80,7 +80,7 @@ def test_where_a_system_refuses_to_say_who_leads_another_node_is_hit(
     bench.damage("partition", generator=HALF_SECOND)
     result, history = bench.drive()
     assert result.problems == ()
-    (cut,) = faults(history)
+    (cut,) = list_injected_faults(history)
     assert cut.value["note"] == "no leader was known; another node was taken" and cut.value["cut"]
 
 
@@ -92,7 +92,7 @@ def test_of_a_system_that_has_no_leader_nothing_is_said(bench: Bench) -> None:
     bench.change(system=Leaderless())
     bench.damage("partition", generator=[Operation("start-partition", "one"), HALF_SECOND[1]])
     _, history = bench.drive()
-    (cut,) = faults(history)
+    (cut,) = list_injected_faults(history)
     assert cut.leaders == ()
 
 

@@ -9,7 +9,7 @@ import time
 import pytest
 
 from splitbrain.harness.history import NEMESIS, Op
-from splitbrain.harness.kernels.cache import HEARD, CompilationTimeTracker
+from splitbrain.harness.kernels.cache import COMPILATION, CompilationTimeTracker
 from splitbrain.harness.run.compilation_progress import show_compilation_progress
 from splitbrain.harness.run.progress import ProgressDisplay
 from splitbrain.harness.test import FaultChartStyle
@@ -75,7 +75,7 @@ def test_whoever_waits_for_kernels_is_told_how_many_are_done(monkeypatch: pytest
     monkeypatch.setattr("splitbrain.harness.run.compilation_progress._PLAIN_SECONDS", 0.01)
     told = io.StringIO()
     with show_compilation_progress("register", told):
-        HEARD.on_start()
+        COMPILATION.on_start()
         try:
             for done in (7, 8):
                 monkeypatch.setattr(
@@ -86,15 +86,15 @@ def test_whoever_waits_for_kernels_is_told_how_many_are_done(monkeypatch: pytest
                     assert time.monotonic() < deadline, told.getvalue()
                     time.sleep(0.01)
         finally:
-            HEARD.on_end()
+            COMPILATION.on_end()
 
 
 def test_nobody_is_told_of_kernels_whose_file_is_closed() -> None:
     """Another test compiled a kernel after a command line had told of kernels on a terminal that was gone."""
-    before = HEARD.tell
+    before = COMPILATION.tell
     with io.StringIO() as file, show_compilation_progress("run", file):
-        assert HEARD.tell is not before
-    assert HEARD.tell is before
+        assert COMPILATION.tell is not before
+    assert COMPILATION.tell is before
     heard = CompilationTimeTracker()
     heard.tell = lambda line: print(line, file=file)
     heard.on_start()

@@ -90,5 +90,5 @@ def test_file_names_are_distinct_components(monkeypatch):
 
 
 def test_built_in_workloads_keep_their_file_names():
-    for name in workloads.named("all"):
+    for name in workloads.parse_workload_names("all"):
         assert make_file_stem(name) == assembly.find_workload(name).name

@@ -13,7 +13,7 @@ import msgspec
 from splitbrain.harness.generator import Source
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import KV, Refused
-from splitbrain.harness.systems.consul_api.client import ConsulKV, checked
+from splitbrain.harness.systems.consul_api.client import ConsulKV, check_response
 from splitbrain.harness.systems.proconsul.adapter import HTTP_PORT, Proconsul
 from splitbrain.harness.systems.support.http import HttpClient
 from splitbrain.harness.test import Test
@@ -45,4 +45,4 @@ class _Restoring(ConsulKV):
         answer = await self._client.request("PUT", "/v1/snapshot", archive)
         if "nothing is restored" in answer.text():
             raise Refused(answer.text())
-        checked(answer)
+        check_response(answer)

@@ -290,7 +290,7 @@ def test_pytest_collects_from_a_run_only_what_is_named(words, has_plugin, passed
     if words or not has_plugin:  # the plugin also skips the runs of releases, which lack this
         marking.hide_from_pytest(run)
     monkeypatch.setitem(os.environ, "PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
-    plugin = ["-p", "splitbrain._compat.autoload"] if has_plugin else []
+    plugin = ["-p", "splitbrain._autoload"] if has_plugin else []
     code, output = run_module("pytest", "-q", *plugin, *words)
     assert code == 0, output
     assert f"\n{passed} passed" in output

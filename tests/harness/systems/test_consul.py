@@ -95,7 +95,7 @@ def test_every_promise_has_a_source_and_follows_the_read_mode(system, reads):
     )
     assert all(one.source for one in promised.values())
     for name in ("register", "set", "session", "watch", "leader", "cross-dc"):
-        assert promised[name].fresh == (reads == "consistent"), name
+        assert promised[name].forbids_stale_reads == (reads == "consistent"), name
 
 
 def test_consul_promises_no_more_than_its_documentation():

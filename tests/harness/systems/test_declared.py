@@ -3,9 +3,9 @@ from types import SimpleNamespace
 import pytest
 
 from splitbrain import System, workloads
-from splitbrain._compat.renamed import LATER_SYSTEM_ATTRIBUTES
 from splitbrain.harness import options, registry
 from splitbrain.harness.options import resolve
+from splitbrain.harness.registry import LATER_SYSTEM_ATTRIBUTES
 from splitbrain.harness.simulation.topologies import list_topologies
 from splitbrain.harness.systems import declared
 from splitbrain.harness.systems.declared import get_search_space
@@ -54,15 +54,6 @@ def test_every_built_in_system_accepts_its_defaults(name):
     if problem is not None:
         assert {system.find_setup_problem(build_options(f"--nodes={n}")) for n in sizes} == {problem}
         pytest.skip(problem)
-
-
-def test_a_default_does_not_hide_the_attribute_of_a_later_base_class():
-    class Mixin:
-        ports = (7000,)
-
-    class Adapter(Memory, Mixin): ...
-
-    assert Adapter().ports == (7000,)
 
 
 class Seven(Memory):

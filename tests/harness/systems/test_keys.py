@@ -49,9 +49,9 @@ def test_a_value_that_is_no_json_is_the_text_that_it_is() -> None:
 def test_logs_and_whole_transactions_are_below_the_prefix_too() -> None:
     store = AsyncMock()
     client = KeyPrefixClient("run/", store)
-    for name in ("send", "poll", "commit_offset", "committed_offset", "nearest"):
+    for name in ("send", "poll", "commit_offset", "fetch_committed_offset", "find_nearest_instances"):
         asyncio.run(getattr(client, name)("1"))
         getattr(store, name).assert_awaited_once_with("run/1")
-    store.perform.return_value = [["r", "run/t0", 5]]
-    assert asyncio.run(client.perform([["r", "t0", None]])) == [["r", "t0", 5]]
-    store.perform.assert_awaited_once_with([["r", "run/t0", None]])
+    store.execute_one_shot_transaction.return_value = [["r", "run/t0", 5]]
+    assert asyncio.run(client.execute_one_shot_transaction([["r", "t0", None]])) == [["r", "t0", 5]]
+    store.execute_one_shot_transaction.assert_awaited_once_with([["r", "run/t0", None]])

@@ -96,7 +96,8 @@ def test_a_failure_of_real_processes_shrinks_to_its_evidence(monkeypatch: pytest
     )
     small = shrink(large, runs_max=2)
     assert [(one.f, one.key) for one in small.operations] == [("write", "r0"), ("read", "r0"), ("read", "r0")]
-    assert run_scenario(small).reason == ("invalid: linearizable", "Stale read")
+    result = run_scenario(small)
+    assert (result.shown, result.evidence.details["kind"]) == ("invalid: linearizable", "Stale read")
 
 
 @real

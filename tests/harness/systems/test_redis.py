@@ -150,7 +150,7 @@ def test_a_wrong_setting_is_told_in_a_sentence(setting: tuple[str, str], told: s
 def test_collections_are_linearizable_unless_data_is_lost(workload: Any, flushed: bool, port: int) -> None:
     kv = RedisKV([])
     client = CollectionClient(
-        SimpleNamespace(apply_to_collection=AsyncMock(side_effect=kv.apply), close=None)
+        SimpleNamespace(apply_to_collection=AsyncMock(side_effect=kv.apply_to_collection), close=None)
     )
     events: list[Op] = []
 

@@ -113,14 +113,16 @@ def test_patroni_keeps_its_access_rules_unless_the_files_are_exposed(tmp_path, s
 
 
 @pytest.mark.nightly
-@pytest.mark.skipif(RabbitMQ().missing(options_of(1)) is not None, reason="RabbitMQ is not installed")
+@pytest.mark.skipif(
+    RabbitMQ().find_setup_problem(options_of(1)) is not None, reason="RabbitMQ is not installed"
+)
 def test_a_new_quorum_queue_survives_and_a_broker_without_it_has_not_settled(tmp_path):
     system, options = RabbitMQ(), options_of(1)
 
     async def restart(cluster):
         async def is_listening():
             with suppress(Refused):
-                await (await system.kv(cluster, options, "n1")).close()
+                await (await system.open_key_value_client(cluster, options, "n1")).close()
                 return True
             return False
 
@@ -130,7 +132,7 @@ def test_a_new_quorum_queue_survives_and_a_broker_without_it_has_not_settled(tmp
 
     async def use(cluster):
         await system.start(cluster, options, "n1")
-        await system.form(cluster, options)
+        await system.join_nodes_into_cluster(cluster, options)
         await restart(cluster)
         await wait_until(partial(system.has_finished_recovering, cluster, options))
         remove = 'cd "$0"/data/*/quorum/*/2F_LOG* && rm config && sync .'

@@ -188,7 +188,6 @@ def _install_checkout(work):
     with (metadata / "entry_points.txt").open("w") as file:
         entry_points.write(file)
     (work / "site" / "splitbrain.pth").write_text("/work/checkout\n")
-    shutil.copy(CHECKOUT / "splitbrain/_compat/splitbrain-compat.pth", work / "site")
 
 
 def _compile(root, *directories):

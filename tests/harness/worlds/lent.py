@@ -17,7 +17,7 @@ class Lent:
         self._world = world
         self._cluster: Any = None
         self.name, self.capabilities, self.foreign = world.name, world.capabilities, world.foreign
-        self.missing, self.run = world.missing, world.run
+        self.find_setup_problem, self.run = world.find_setup_problem, world.run
 
     async def open(self, nodes: Sequence[str], directory: Path, seed: int = 0) -> Cluster:
         if self._cluster is None:

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from splitbrain.harness.systems.clients import Indeterminate
-from splitbrain.harness.systems.consul_api.client import checked
+from splitbrain.harness.systems.consul_api.client import check_response
 from splitbrain.harness.systems.support.http import HttpResponse
 from splitbrain.impl.features.kv import PAIRS, Get, Set
 from splitbrain.impl.features.status import GetLeaderAddress, ListPeerAddresses
@@ -130,7 +130,7 @@ async def test_nobody_waits_for_a_leader_that_is_cut_off(cluster: Any) -> None:
             with pytest.raises(RequestFailed, match=rf"{old.host}:8300 lost leadership and has not") as told:
                 await write
             with pytest.raises(Indeterminate):
-                checked(HttpResponse(500, {}, str(told.value).encode()))
+                check_response(HttpResponse(500, {}, str(told.value).encode()))
             assert (await reads[0]).result.value == b"before"
             assert (await reads[2]).result.value == b"before"
             assert await follower.put("key", b"after")

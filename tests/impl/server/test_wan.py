@@ -17,7 +17,7 @@ import msgspec
 import pytest
 
 from splitbrain.harness.systems.clients import Indeterminate
-from splitbrain.harness.systems.consul_api.client import checked
+from splitbrain.harness.systems.consul_api.client import check_response
 from splitbrain.harness.systems.support.http import HttpResponse
 from splitbrain.impl.dns.answers import answer_dns_query
 from splitbrain.impl.features.acl.changes import PolicyOrRoleLink
@@ -157,7 +157,7 @@ async def test_a_key_that_misses_a_datacenter_is_not_reported_as_refused(datacen
             await here.agent.send_request(KeyringOperation(keys.INSTALL, new))
         assert told.value.code is FailureCode.UNKNOWN
         with pytest.raises(Indeterminate):
-            checked(HttpResponse(500, {}, str(told.value).encode()))
+            check_response(HttpResponse(500, {}, str(told.value).encode()))
         (ring,) = (await here.agent.send_request(KeyringOperation(keys.LIST, here_only=True))).result
         assert len(ring.keys) == 2
 

@@ -18,14 +18,12 @@ from typing import Any
 
 import pytest
 
-from splitbrain._compat.finder import stop_assertion_rewriting
+from splitbrain._pytest_setup import MARKER, MARKER_HELP, stop_assertion_rewriting
 
 _FIXTURE = "splitbrain_promise"
 _KEPT_DIRECTORY, _KEPT_FILE = "kept-failures", "failure.toml"  # importing them would load the harness
 _RUNS = {"splitbrain_brief", "splitbrain_clusters"}
 _RUN_NAME = re.compile(r"latest|\d{8}T\d{6}(-\d+)?")
-_MARKER = "splitbrain"
-MARKER_HELP = f"{_MARKER}(**options): the options of a scripted test's `cluster`, such as system='etcd'"
 
 stop_assertion_rewriting()
 
@@ -66,8 +64,8 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     causes = [
         f"{name} is a fixture" for name in (_FIXTURE, "splitbrain_cluster") if name in metafunc.fixturenames
     ]
-    if metafunc.definition.get_closest_marker(_MARKER) is not None:
-        causes.append(f"{_MARKER} is a marker")
+    if metafunc.definition.get_closest_marker(MARKER) is not None:
+        causes.append(f"{MARKER} is a marker")
     if not causes or is_loaded(manager):
         return
     with _explain_option_conflicts(causes[0]):
@@ -177,9 +175,8 @@ def _remove_splitbrain_from_header(line: object) -> list[object]:
 
 
 def is_loaded(manager: pytest.PytestPluginManager) -> bool:
-    """Return whether the plugin is registered, under its present name or as `harness.plugin`."""
-    names = ("splitbrain.harness.plugin", "harness.plugin")
-    return any(hasattr(manager.get_plugin(name), _FIXTURE) for name in names)
+    """Return whether the plugin is registered."""
+    return hasattr(manager.get_plugin("splitbrain.harness.plugin"), _FIXTURE)
 
 
 def load(manager: pytest.PytestPluginManager) -> Any:

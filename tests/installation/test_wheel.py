@@ -1,4 +1,4 @@
-"""The stable paths and the old ones work from an installed wheel, outside the clone."""
+"""The stable paths work from an installed wheel, outside the clone."""
 
 import shutil
 import site
@@ -16,24 +16,25 @@ STABLE = """
 import importlib, pkgutil, sys, splitbrain.checkers
 
 assert splitbrain.__file__.startswith(sys.prefix)
-assert "Locating" in splitbrain.__all__ and all(hasattr(splitbrain, name) for name in splitbrain.__all__)
+assert all(hasattr(splitbrain, name) for name in splitbrain.__all__)
 checkers = [one.name for one in pkgutil.walk_packages(splitbrain.checkers.__path__, "splitbrain.checkers.")]
-assert "splitbrain.checkers.hoped" in checkers
+assert "splitbrain.checkers.unpromised" in checkers
 for name in (name for name in checkers if "._" not in name):
     importlib.import_module(name)
 for name in (
-    "harness.plugin", "harness.simulation.strategies", "harness.simulation.scenario",
-    "harness.simulation.script", "harness.systems", "harness.worlds.conformance",
+    "harness.plugin", "harness.simulation.strategies", "harness.scenarios.scenario",
+    "harness.scenarios.script", "harness.systems", "harness.worlds.conformance",
     "impl.simulation.gossip.pool",
 ):
     importlib.import_module("splitbrain." + name)
+assert not importlib.util.find_spec("harness")
 for name in ("harness.cli", "checkers.elle.cli", "impl.__main__"):
     assert callable(pkgutil.resolve_name(f"splitbrain.{name}:main"))
 """
 
 
 @pytest.fixture
-def scripts(run, tmp_path_factory):
+def scripts(installed, tmp_path_factory):
     """The `bin` of a new environment with the wheel. It borrows the tests' libraries, but no .pth file."""
     directory = tmp_path_factory.mktemp("wheel")
     for name in list_files():
@@ -41,28 +42,26 @@ def scripts(run, tmp_path_factory):
             (directory / "sources" / name).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(ROOT / name, directory / "sources" / name, follow_symlinks=False)
     build = "from setuptools import build_meta; build_meta.build_wheel('dist')"
-    run("python -P -c", build, cwd=directory / "sources")
+    installed("python -P -c", build, cwd=directory / "sources")
     (wheel,) = directory.glob("sources/dist/*.whl")
     environment = directory / "venv"
-    run("python -m venv --without-pip", environment)
-    run("python -m pip --python", environment, "install", "--no-deps", "--no-index", wheel)
+    installed("python -m venv --without-pip", environment)
+    installed("python -m pip --python", environment, "install", "--no-deps", "--no-index", wheel)
     packages = sysconfig.get_path("purelib", "venv", {"base": environment})
     Path(packages, "libraries.pth").write_text("\n".join(site.getsitepackages([sys.prefix])))
     return environment / "bin"
 
 
-def test_stable_and_old_paths_work(scripts, programs, run):
-    run("python -c", STABLE, scripts=scripts)
+def test_stable_paths_work(scripts, installed):
+    installed("python -c", STABLE, scripts=scripts)
     for command, expected in (
         ("splitbrain --version", "splitbrain "),
         ("elle-py --help", "--consistency-models"),
         ("proconsul version", "proconsul v"),
         ("python -m splitbrain.harness.cli --version", "splitbrain "),
-        ("python -m impl version", "proconsul v"),
-        ("python -c 'import nemesis; print(nemesis.__file__)'", str(scripts.parent)),
-        ("python -m pytest --collect-only --pyargs harness --world=sim --workload=set", "[set-none]"),
-        ("python -m pytest --collect-only test_suite.py", "[set-none]"),
+        ("python -m splitbrain.impl version", "proconsul v"),
+        ("python -m pytest --collect-only --pyargs splitbrain.harness --workload=set", "[set-none]"),
     ):
-        assert expected in run(command, scripts=scripts)
+        assert expected in installed(command, scripts=scripts)
     in_clone = "python -m pytest --collect-only -p no:cacheprovider harness/ --world=sim --workload=set"
-    assert "[set-none]" in run(in_clone, scripts=scripts, cwd=ROOT)
+    assert "[set-none]" in installed(in_clone, scripts=scripts, cwd=ROOT)

@@ -1,3 +1,0 @@
-"""The earlier name of `splitbrain.checkers.unpromised`."""
-
-from splitbrain.checkers.unpromised import *  # noqa: F403
