@@ -1,8 +1,7 @@
 """Performs the actions of a system file.
 
-Responses in gzip or deflate are decompressed. If a request of the set-up gets an unexpected 4xx, it is
-repeated once without the port in its `Host` header, and the run keeps the header that works. A header of
-`[http]` that uses a value which the login saves is left out of that login.
+Responses in gzip or deflate are decompressed. A header of `[http]` that uses a value which the login saves is
+left out of that login.
 
 Rules
 -----
@@ -21,7 +20,6 @@ import asyncio
 import re
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from functools import partial
 from typing import Any
 
 import msgspec
@@ -50,7 +48,7 @@ from splitbrain.harness.systems.described.templates import (
     fill_words,
 )
 from splitbrain.harness.systems.support import client_program
-from splitbrain.harness.systems.support.http import HttpResponse, RuleAwareHttpClient, decompress_response
+from splitbrain.harness.systems.support.http import HttpClient, decompress_response
 from splitbrain.harness.systems.support.queries import use_client
 from splitbrain.harness.worlds import Cluster, InjectionError, SetupError
 from splitbrain.harness.worlds.cluster import ClusterWithSparedServices
@@ -63,7 +61,6 @@ _COMMAND_SECONDS = 86_400.0
 _CANNOT_RUN = (126, 127)
 """The exit statuses of a shell that cannot execute a program, or cannot find it."""
 _DENIED = (401, 403)
-_BUSY = (408, 429)
 _SESSIONS_MAX = 3
 """How many sessions an action may try: its own, the latest of another node, and a new one."""
 _SERVER_NAME = re.compile(r"[\w-]{1,63}(\.[\w-]{1,63})*", re.ASCII)
@@ -104,7 +101,7 @@ class Performer:
     def __init__(self, cluster: Cluster, context: ActionContext) -> None:
         self.cluster = cluster
         self.context = context
-        self._connections: dict[tuple[str, int, str | None], RuleAwareHttpClient] = {}
+        self._connections: dict[tuple[str, int, str | None], HttpClient] = {}
         self._sessions: dict[str, Session] = {}
         """Those of the current list of actions, by node. A form's token may be valid in only one session."""
         self._has_written_in_session = False
@@ -271,17 +268,17 @@ class Performer:
             raise error
         return reply
 
-    def create_http_client(self, request: Request, host: str, server_name: str | None) -> RuleAwareHttpClient:
+    def create_http_client(self, request: Request, host: str, server_name: str | None) -> HttpClient:
         """Return a new client for the request's port. The caller closes it."""
         assert request.port is not None
         if not request.has_tls or get_endpoints(self.cluster).has_tls:  # the world then adds TLS itself
-            return RuleAwareHttpClient(self.cluster, host, request.port)
+            return HttpClient(self.cluster, host, request.port)
         try:
             tls = parse_endpoints(None, self.context.tls).get_tls_context()
         except ValueError as error:
             why = f"`tls` must name a certificate and its unencrypted key in PEM: {error.__cause__}"
             raise SetupError(f"{request.place}: {why} ({self.context.tls})") from error
-        return RuleAwareHttpClient(self.cluster, host, request.port, tls=tls, server_name=server_name)
+        return HttpClient(self.cluster, host, request.port, tls=tls, server_name=server_name)
 
     async def _request(self, request: Request, host: str, values: Values) -> Response:
         headers = {
@@ -311,9 +308,7 @@ class Performer:
         if (key := (host, request.port, server_name)) not in self._connections:
             self._connections[key] = self.create_http_client(request, host, server_name)
         try:
-            response = await self._connections[key].request_with_host_fallback(
-                request.method, path, body, headers, partial(_may_reject_host, request)
-            )
+            response = await self._connections[key].request(request.method, path, body, headers)
         except Indeterminate as error:
             if request.has_tls or request.port in self.context.answering_ports:
                 raise
@@ -418,14 +413,6 @@ def _find_rule(action: Action, response: Response) -> Rule | None:
         if rule.status == response.status and response.has_text(rule.text):
             return rule
     return None
-
-
-def _may_reject_host(request: Request, response: HttpResponse) -> bool:
-    """Return whether the response is a 4xx with which a set-up cannot go on."""
-    if not 400 <= response.status < 500 or response.status in _BUSY:
-        return False
-    rule = _find_rule(request, Response(response.status, response.body, response.headers))
-    return rule is None or (rule.meaning == "fail" and not rule.text)
 
 
 def _describe_unlisted(reply: Reply) -> Indeterminate:

@@ -24,7 +24,6 @@ from splitbrain.harness.systems.described.setup import repeat_until_done
 from splitbrain.harness.systems.described.templates import format_value
 from splitbrain.harness.systems.described.unused import describe_untried_actions
 from splitbrain.harness.systems.search import SearchSpace, Setting
-from splitbrain.harness.systems.support import host_header
 from splitbrain.harness.systems.support.queries import use_client
 from splitbrain.harness.systems.waiting import warn_in_setup
 from splitbrain.harness.worlds import Cluster
@@ -100,8 +99,6 @@ class DescribedSystem(WithServices, WithClients, WithGuarantees):
             "startup_seconds": self._startup_seconds,
             "doubts": self.get_context(cluster, options).doubts.export_state(),
         }
-        if portless := host_header.get_portless_servers(cluster):
-            state["portless"] = sorted(portless)
         return {**state, "secrets": [one for one in self.description.credentials.texts if one in str(state)]}
 
     def import_state(self, cluster: Cluster, options: Options, state: Mapping[str, Any]) -> None:
@@ -111,8 +108,6 @@ class DescribedSystem(WithServices, WithClients, WithGuarantees):
         context.saved.update(state["saved"])
         if "doubts" in state:
             context.doubts.import_state(state["doubts"])
-        for server in state.get("portless", ()):
-            host_header.set_portless(cluster, server, True)
         context.is_set_up = launcher.has_begun = True
         for host, replica in launcher.replicas.items():
             replica.resume(state["replicas"].get(host, {}))

@@ -7,7 +7,6 @@ Rules
 2. No request is sent twice. If a client resent a PUT after a dropped connection, the first attempt could
    apply as a write that the history lacks, and the checker would raise a false alarm. Most HTTP clients retry
    "idempotent" methods by themselves, which is why this one is built directly on llhttp's parser.
-   Only in a set-up, which has no history, a rejected request is repeated with another `Host` header.
 3. A response belongs to the one request in flight. The connection is closed on data that arrives without a
    request or after a cancelled one, on data that is not HTTP, and on a response that exceeds the limits.
 4. A keep-alive connection is checked before it is reused, and replaced if the server has closed it. If the
@@ -20,21 +19,18 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from ssl import SSLContext
 from typing import cast
 
 from httptools import HttpParserError, HttpParserUpgrade, HttpResponseParser
 
-from splitbrain.harness import limits
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.support import host_header
 from splitbrain.harness.systems.support.compression import decompress_body
 from splitbrain.harness.systems.support.queries import use_client
 from splitbrain.harness.systems.support.tls_client import connect_with_tls
-from splitbrain.harness.systems.waiting import warn_in_setup
 from splitbrain.harness.worlds import Cluster
 from splitbrain.harness.worlds.endpoints import get_endpoints
 
@@ -44,8 +40,6 @@ HEAD_BYTES_MAX = 64 * 1024
 ANSWER_BYTES_MAX = 256 * 1024 * 1024
 """The most bytes of a whole response. proconsul's may have 64 MiB before base64 encoding."""
 
-_WRONG_HOST_STATUSES = (400, 421)
-"""What HTTP prescribes for an invalid `Host` header, and for one that the server does not serve."""
 _HEAD_END = re.compile(rb"\n\r?\n")
 _FOLD = re.compile(rb"\r?\n[ \t]+")
 
@@ -103,7 +97,6 @@ class HttpClient:
         endpoints = get_endpoints(cluster)
         actual_port, default_port = endpoints.get_port(port), 443 if tls or endpoints.has_tls else 80
         self._host = node if actual_port == default_port else f"{node}:{actual_port}"
-        self._server = host_header.name_server(node, port)
         self._server_name = server_name
         self._tls = tls
         self._headers = headers or {}
@@ -121,47 +114,11 @@ class HttpClient:
         and `Indeterminate` if it was sent but no complete response arrived. A body in gzip or deflate is
         decompressed, unless the caller has sent its own `Accept-Encoding`.
         """
-        return await self._request_with_host_fallback(
-            method, path, body, headers, lambda response: response.status in _WRONG_HOST_STATUSES
-        )
-
-    async def _request_with_host_fallback(
-        self,
-        method: str,
-        path: str,
-        body: bytes,
-        headers: Mapping[str, str] | None,
-        is_rejected: Callable[[HttpResponse], bool],
-    ) -> HttpResponse:
-        """Like `request`. In a set-up, repeat a rejected request once without the port in `Host`.
-
-        If that helps, all clients of the run leave the port out, until a rejection brings it back likewise.
-        """
         given = {**self._headers, **(headers or {})}
-        is_portless = self._server in host_header.get_portless_servers(self._cluster)
-        host, other = (self._node, self._host) if is_portless else (self._host, self._node)
-        first = await self._send_request(method, path, body, given, host)
-        if host == other or not limits.is_setting_up() or "host" in map(str.lower, given):
-            return first
-        if not is_rejected(first):
-            return first
-        second = await self._send_request(method, path, body, given, other)
-        if is_rejected(second):
-            return first
-        if second.status < 500:  # a server that is still starting shows nothing
-            host_header.set_portless(self._cluster, self._server, not is_portless)
-            warn_in_setup(
-                f"{self._node} answered `Host: {host}` with {first.status}, so it gets `Host: {other}`"
-            )
-        return second
-
-    async def _send_request(
-        self, method: str, path: str, body: bytes, given: Mapping[str, str], host: str
-    ) -> HttpResponse:
         if not path.isascii() or not path.isprintable() or " " in path:
             raise ValueError(f"{path!r} is not percent-encoded")
         names = {*map(str.lower, given)}
-        host_line = "" if "host" in names else f"Host: {host}\r\n"
+        host_line = "" if "host" in names else f"Host: {self._host}\r\n"
         head = f"{method} {path} HTTP/1.1\r\n{host_line}Content-Length: {len(body)}\r\n"
         for name, value in given.items():
             if not f"{name}{value}".isprintable():
@@ -204,12 +161,6 @@ class HttpClient:
         """Close the connection, without waiting for the node."""
         if self._connection is not None:
             self._connection.abort()
-
-
-class RuleAwareHttpClient(HttpClient):
-    """A client whose caller knows which responses it expects, so any other may be about the `Host` header."""
-
-    request_with_host_fallback = HttpClient._request_with_host_fallback
 
 
 async def request_once(

@@ -4,15 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import gzip
-import re
 import zlib
 from collections.abc import Callable, Coroutine
-from contextlib import nullcontext
 from typing import Any, cast
 
 import pytest
 
-from splitbrain.harness import limits
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.support.compression import decompress_body
 from splitbrain.harness.systems.support.http import ANSWER_BYTES_MAX, HEAD_BYTES_MAX, HttpClient, HttpResponse
@@ -377,27 +374,3 @@ def test_closing_ends_the_connection_and_the_request_under_way() -> None:
         assert peer.closed
 
     run(scenario)
-
-
-@pytest.mark.parametrize(("is_in_setup", "status", "host"), [(True, 200, "n2"), (False, 421, "n2:8500")])
-def test_only_a_setup_repeats_a_request_without_the_port_and_the_replicas_keep_that(
-    is_in_setup, status, host
-):
-    class NamedSite(Peer):
-        def write(self, data):
-            super().write(data)
-            response = OK.replace(b"200", b"421") if b":8500" in data else OK
-            asyncio.get_running_loop().call_soon(self.say, response)
-
-    class Sites:
-        async def connect(self, create_protocol, node, port):
-            self.peer = NamedSite(create_protocol())
-
-    async def scenario():
-        cluster = Sites()
-        with limits.mark_setup() if is_in_setup else nullcontext():
-            assert (await HttpClient(cluster, "n1", 8500).request("PUT", "/")).status == status
-        await HttpClient(cluster, "n2", 8500).request("PUT", "/")
-        assert re.findall("Host: (.*)\r", cluster.peer.received.decode()) == [host]
-
-    asyncio.run(scenario())

@@ -1,4 +1,4 @@
-"""A system file's first test finds the `Host` header that works, and names what had no effect."""
+"""A system file's first test sends the `Host` header that the file sets, and names what had no effect."""
 
 import re
 import shlex
@@ -7,7 +7,6 @@ import pytest
 
 from splitbrain.harness.systems.described.file import read_description
 from tests.support.commands import get_only_run, run_test
-from tests.support.privileges import require_fuse
 
 SERVER = """
 import json, os, sys
@@ -59,7 +58,6 @@ def project(tmp_path):
 def test_the_first_test_prints_the_command_that_tries_the_other_actions(project):
     first = run_test(project, "--system=bag.toml", "--time-limit=1")
     assert get_only_run(first)["outcome"] == "valid"
-    assert "Host" not in first["text"]
     note = r"maintenance.snapshot of bag.toml never ran; try that with `splitbrain test (.*?)`"
     options = shlex.split(re.search(note, first["text"])[1])
     second = run_test(project, *options, "--time-limit=3", "--interval=0.5")
@@ -67,25 +65,13 @@ def test_the_first_test_prints_the_command_that_tries_the_other_actions(project)
     assert "never ran" not in second["text"]
 
 
-def test_a_server_that_rejects_the_port_gets_its_name_alone(project):
-    document = run_test(project, "--system=bag.toml", "--time-limit=1", "--setting=HOST=n1")
-    assert get_only_run(document)["outcome"] == "valid"
-    assert document["text"].count("n1 answered `Host: n1:8080` with 403, so it gets `Host: n1`") == 1
-
-
-@pytest.mark.nightly
-def test_crash_images_keep_the_header(project):
-    require_fuse()
-    document = run_test(
-        project, "--system=bag.toml", "--time-limit=2", "--setting=HOST=n1", "--nemesis=crash-images:kill"
-    )
-    assert get_only_run(document)["outcome"] == "valid", document["text"]
-
-
-def test_a_server_that_rejects_both_headers_fails_the_setup(project):
-    found = get_only_run(run_test(project, "--system=bag.toml", "--setting=HOST=shop.test"))
+def test_a_server_that_rejects_the_port_needs_a_header(project):
+    options = ["--system=bag.toml", "--time-limit=1", "--setting=HOST=n1"]
+    found = get_only_run(run_test(project, *options))
     assert found["outcome"] == "setup failed"
     assert "unexpected response 403" in found["summary"]
+    (project / "bag.toml").write_text(FILE + 'headers = { Host = "{node}" }\n')
+    assert get_only_run(run_test(project, *options))["outcome"] == "valid"
 
 
 CALL = 'http.read = { call = "read" }\n'
