@@ -26,9 +26,6 @@ OPERATION = "operation: "
 _SHRINKS = "shrinks: "
 """The prefix of the capability that marks one of `System.shrinking_operations`."""
 
-MAY_SHRINK = frozenset({f"{OPERATION}remove-peer", f"{OPERATION}force-leave"})
-"""The operations that may remove a server even if the adapter does not say so. In 0.3.0, their names did."""
-
 BACKGROUND_SECONDS = 30.0
 """The timeout of an operation that other faults overlap. It may be waiting for a killed node, which does not
 restart while `stop-maintenance` waits."""

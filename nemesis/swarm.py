@@ -91,7 +91,7 @@ def build_swarm_package(
         factories["disk"] = build_broken_disk_package
         drawn.append("disk")
     if core:  # a majority of the nodes must be a quorum
-        capabilities = maintenance.remove_shrinking_operations(capabilities) - maintenance.MAY_SHRINK
+        capabilities = maintenance.remove_shrinking_operations(capabilities)
     has_stages = capabilities >= startup.CAPABILITIES and not timing.long_fault_seconds and not moment
     packages: list[Package] = []
     for name, factory in factories.items():

@@ -121,9 +121,7 @@ def build_image(
     events = cut_history(history, time_ns, msgspec.to_builtins(crash))
     (image / "history.jsonl").write_bytes(b"".join(map(encode, events)))
     unjudged = explain_unjudged_reads(test, history, time_ns) or recording.unjudged
-    life = None
-    if recording.continues_workload:
-        life = choose_life(test, history, recording.draws, time_ns, is_control=not point.place, like=like)
+    life = choose_life(test, history, recording.draws, time_ns, is_control=not point.place, like=like)
     if life is not None and recording.life is not None:  # the first crash may have left an operation undone
         owed = [work for work in recording.life.maintenance if work.was_interrupted]
         others = [work for work in life.maintenance if work not in owed]

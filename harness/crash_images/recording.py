@@ -63,10 +63,6 @@ class NoImages(Exception):
     """An error for a run that can have no images. The message says why, as a clause."""
 
 
-class UnsoundImages(NoImages):
-    """An error for images that fail without any loss, in a way in which a real restart does not."""
-
-
 @dataclass
 class Recording:
     """All that is needed to build a run's images. Times are those of the machine's monotonic clock."""
@@ -96,7 +92,6 @@ class Recording:
     unjudged: str = ""
     life: Life | None = None
     """For a recovery, what it has from the header of its image."""
-    continues_workload: bool = True
     fileless: list[str] = field(default_factory=list)
     """The protected replicas that have changed no file. An image has none of their state."""
     third_party: list[str] = field(default_factory=list)

@@ -40,7 +40,7 @@ from splitbrain.harness.confirmation import Repetition, RerunResult, judge_rerun
 from splitbrain.harness.crash_images import thorough
 from splitbrain.harness.crash_images.mapped_pages import GUESSES, Guess
 from splitbrain.harness.crash_images.points import NodeLoss, Point
-from splitbrain.harness.crash_images.recording import NoImages, Recording, UnsoundImages
+from splitbrain.harness.crash_images.recording import NoImages, Recording
 from splitbrain.harness.crash_images.reduction import Reduction
 from splitbrain.harness.crash_images.signs import Signs
 from splitbrain.harness.faults.kinds import KILL
@@ -593,8 +593,10 @@ class Triage:
                 f"the cluster did not recover even from its {states}, with {lost} lost ({summary}). "
                 f"A real restart {why}"
             )
+            if ":" in self._recording.record.workload:
+                reason += ". If the workload's clients share state, set `continues_after_crash = False`"
             if not (self._are_images_sound and (self.examined[1:] or failure.symptom in self.known)):
-                raise UnsoundImages(reason)
+                raise NoImages(reason)
             self._drop(failure, reason)  # the other failures have their own evidence
             return
         failure.is_genuine = True

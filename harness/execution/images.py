@@ -23,7 +23,7 @@ import msgspec
 from splitbrain.harness import store
 from splitbrain.harness.crash_images import image
 from splitbrain.harness.crash_images.preloading import prepare_workers
-from splitbrain.harness.crash_images.recording import NoImages, RunRecorder, UnsoundImages
+from splitbrain.harness.crash_images.recording import NoImages, RunRecorder
 from splitbrain.harness.crash_images.search import ImageSearch
 from splitbrain.harness.crash_images.second_crashes import AGAIN
 from splitbrain.harness.crash_images.triage import Failure, Tally
@@ -98,12 +98,7 @@ def create_image_pool(*, has_fixed_jobs: bool = False) -> LocalPool:
 
 
 def check_images(
-    recorder: RunRecorder,
-    checked: CheckedRun,
-    directory: Path,
-    supervisor: TerminalSupervisor,
-    *,
-    continues_workload: bool = True,
+    recorder: RunRecorder, checked: CheckedRun, directory: Path, supervisor: TerminalSupervisor
 ) -> CheckedRun:
     """Return the run with the result of its images, or else the run of an image that has failed."""
 
@@ -114,8 +109,6 @@ def check_images(
     assert wish is not None
     read_known, on_further = supervisor.read_known_failures, supervisor.on_further_failure
     statistics = ImageStatistics()
-    # A user's workload may keep state in its clients, which 0.4.0 permitted without a declaration.
-    may_retry = continues_workload and ":" in checked.run.record.workload
     try:
         if supervisor.list_standings:
             results.standings = supervisor.list_standings(checked.run.record, checked.history, results, None)
@@ -127,7 +120,6 @@ def check_images(
             return checked
         with TemporaryDirectory(prefix=IMAGE_SCRATCH, dir=directory, ignore_cleanup_errors=True) as scratch:
             recording = recorder.build_recording(checked, directory)
-            recording.continues_workload = continues_workload
             table = PlaceMemory(directory.parents[1], recording.record, say, supervisor.shared_counts)
             failures_max = _FAILURES_MAX if on_further else 1
             search = ImageSearch(
@@ -156,8 +148,7 @@ def check_images(
                 if not failures:
                     suspects = [*search.triage.list_unconfirmed(), *search.triage.doubted]
                     unconfirmed = search.triage.select_new(suspects)
-                    will_retry = isinstance(error, UnsoundImages) and may_retry
-                    if isinstance(error, KeyboardInterrupt) or will_retry or not unconfirmed:
+                    if isinstance(error, KeyboardInterrupt) or not unconfirmed:
                         _keep_unconfirmed_image(next(iter(suspects), None), results, directory)
                         raise
                     for failure in unconfirmed:
@@ -188,13 +179,6 @@ def check_images(
                 table.add(search)
                 checked = replace(checked, results=_add_summary(checked.results, search, statistics))
     except (NoImages, OSError, journal.BrokenJournal) as error:
-        if isinstance(error, UnsoundImages) and may_retry:
-            say("trying again without operations after the crash")
-            results.untested.append(
-                f"Operations after a crash image, because with them {error}. If the workload's clients keep "
-                "state, give it `continues_after_crash = False`."
-            )
-            return check_images(recorder, checked, directory, supervisor, continues_workload=False)
         results = _add_obstacle(checked.results, error, statistics, is_optional=wish.is_optional)
         return replace(checked, results=results)
     except KeyboardInterrupt:

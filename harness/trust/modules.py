@@ -22,8 +22,6 @@ from dataclasses import dataclass
 from importlib.machinery import ModuleSpec, PathFinder
 from pathlib import Path
 
-_OWN_PACKAGES = frozenset({"splitbrain", "harness", "workloads", "nemesis", "checkers"})
-"""The package, and the top-level names that its parts had in the first release."""
 _MODULES_MAX = 100
 """How many modules are read in the search for an import of splitbrain."""
 _STAMP = re.compile(r"\d{8}T\d{6}(-\d+)?")
@@ -86,10 +84,8 @@ def explain_import_refusal(found: ModuleLocation, file: Path) -> str | None:
     parts = found.name.split(".")
     if parts[0] in sys.stdlib_module_names or "__main__" in parts:
         return "is not an adapter"
-    # Old names of splitbrain's modules are aliases without a file.
-    is_alias = not found.files and not any(spec.submodule_search_locations for spec in found.specs)
     is_loaded = found.name in sys.modules and not _is_predicting
-    if is_loaded or parts[0] == "splitbrain" or (parts[0] in _OWN_PACKAGES and is_alias):
+    if is_loaded or parts[0] == "splitbrain":
         return None
     for source in found.files:
         if _may_come_from_same_archive(file, source, found):
@@ -164,7 +160,7 @@ def _imports_splitbrain_transitively(start: ModuleLocation) -> bool:
             break
         for name in _list_imported_names(waiting.popleft()):
             top = name.partition(".")[0]
-            if top in _OWN_PACKAGES:
+            if top == "splitbrain":
                 return True
             if name not in seen and top not in sys.stdlib_module_names:
                 seen.add(name)

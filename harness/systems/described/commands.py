@@ -24,9 +24,6 @@ _UNUSUAL_SPACE = re.compile(r"[^\S\x00-\x7f]|[\u200b\u2060\ufeff]")
 _CODE_OPTION = re.compile(r"-[A-Za-z]*[ce]")
 """An option whose argument is usually a command itself, as in `sh -c` and `psql -Atc`."""
 
-_COMMANDS_OF_FIRST_FORMAT = ("command", "client")
-"""The keys in which release 0.2.0 passed a shell's operator on. A program may take or ignore that word."""
-
 
 def split_command(reader: Reader, text: str, key: str, *, is_local: bool = True) -> list[str]:
     """Split a command into words. It runs in another directory, so the names of programs become
@@ -51,9 +48,7 @@ def split_command(reader: Reader, text: str, key: str, *, is_local: bool = True)
             raise reader.fail(key, f"it has a {name}, which does not separate words; retype it, or quote it")
     for word in filter(_SHELL_OPERATOR.fullmatch, _QUOTED.sub("_", text).split()):
         why = f"it runs without a shell, so {word} would be an argument; use sh -c '...', or quote it"
-        if key not in _COMMANDS_OF_FIRST_FORMAT:
-            raise reader.fail(key, why)
-        reader.warn(key, why.replace("would be", "is"))
+        raise reader.fail(key, why)
     here = os.path.abspath(reader.directory)
     located = [
         _locate_program(reader, word, is_first=not number) if is_local else word

@@ -67,6 +67,9 @@ class NumberedSet(Set):
 
         client.invoke = invoke_with_own_number
         return client
+
+class DeclaredNumberedSet(NumberedSet):
+    continues_after_crash = False
 """
 COMPACTION = "maintenance[start=0.5 every=0.5 duration=0.1],"
 
@@ -146,10 +149,11 @@ def test_a_protected_service_is_spared(tmp_path, protection, mode, receiver, ima
         assert "the failure returned" in again.stdout, again.stderr
 
 
-def test_a_workload_whose_clients_share_a_counter_still_gets_its_images(tmp_path):
-    _, results = run_system(tmp_path, STORE, "correct", "own:NumberedSet", "crash-images[duration=5]")
-    assert results.outcome == "valid", results.summary
-    assert "continues_after_crash" in " ".join(results.untested)
+@pytest.mark.parametrize(("name", "outcome"), [("NumberedSet", "unknown"), ("DeclaredNumberedSet", "valid")])
+def test_a_workload_whose_clients_share_a_counter_must_declare_that(tmp_path, name, outcome):
+    _, results = run_system(tmp_path, STORE, "correct", f"own:{name}", "crash-images[duration=5]")
+    assert results.outcome == outcome, results.summary
+    assert ("continues_after_crash" in results.summary) == (outcome == "unknown")
 
 
 def test_one_recorded_recovery_shows_an_exit_at_its_last_place(tmp_path, monkeypatch):

@@ -77,6 +77,8 @@ def check(*words):
         ("[hunt]\nnodes = [3, 5000]", "hunt.nodes: the number of nodes exceeds"),
         pytest.param("#" * (2 << 20), "the system file exceeds the limit of 1 MB", id="large"),
         ('command = "x {nodes}"\n[settings]\nnodes = [7]', "settings.nodes: {nodes} is a built-in"),
+        ('command = "x 2>&1"', "without a shell, so 2>&1 would be an argument"),
+        ('client = "make && ./x"', "without a shell, so && would be an argument"),
         ('service.a.command = "x > out.log"', "without a shell, so > would be an argument"),
         ('service.a = { command = "x", setup = "x 2>/dev/null" }', "without a shell"),
         (
@@ -122,15 +124,12 @@ def test_a_file_that_does_not_fit_the_run_is_refused(write, text, words, message
 @pytest.mark.parametrize(
     ("key", "text", "warning"),
     [
-        ("command", "x {MODE} 2>&1", "it runs without a shell, so 2>&1 is an argument"),
-        ("command", "x {MODE} --separator | -v", "it runs without a shell, so | is an argument"),
-        ("client", "make && ./x", "it runs without a shell"),
         ("client", "x --url=http://{address}/{data}", "{data} is no placeholder here"),
         ("client", "x {port}", "{port} is no placeholder here"),
         ("client", "sh -c 'x ${MODE}'", "{MODE} is no placeholder here"),
     ],
 )
-def test_a_command_that_ran_in_0_2_0_keeps_its_words_and_gets_a_warning(write, key, text, warning):
+def test_braces_that_are_no_placeholder_stay_and_get_a_warning(write, key, text, warning):
     description = read_description(write(f'{key} = "{text}"\nsettings.MODE = 1'))
     assert (description.command or shlex.split(description.options["client"])) == shlex.split(text)
     [found] = description.warnings

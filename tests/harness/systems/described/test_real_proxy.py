@@ -75,10 +75,8 @@ def test_the_majority_must_serve_through_the_proxy(tmp_path, quorum, outcome):
 
 
 def test_a_warning_about_the_file_is_shown_once(tmp_path):
-    (tmp_path / "s.toml").write_text(
-        f'command = "true 2>&1"\nport = 8080\n{SYSTEM[SYSTEM.index("promises") :]}'.replace(
-            'via = "proxy"', ""
-        )
-    )
+    rest = SYSTEM[SYSTEM.index("promises") :].replace('via = "proxy"', "")
+    unused = 'create = { request = "POST /{key}", body = "{value}" }\n'
+    (tmp_path / "s.toml").write_text('command = "true"\nport = 8080\n' + rest + unused)
     done = run([*SPLITBRAIN, "test", "--system=s.toml", "--collect-only"], tmp_path)
-    assert (done.returncode, done.stderr.count("warning: s.toml: command: it runs without a shell")) == (0, 1)
+    assert (done.returncode, done.stderr.count("warning: s.toml: http.create: it is used only")) == (0, 1)
