@@ -18,6 +18,7 @@ These further limits are fixed, and defined beside their readers:
 - A Compose project, with aliases, includes and variables expanded: 8 MiB; 384 MiB of Compose's memory; 60 s.
 - Host files: 1 MiB per file; 16,384 characters per line; 100,000 entries or lines; 512 characters per
   pattern; 50,000 keys and values and 64 levels in YAML; 16 levels of includes or jump hosts.
+- A manifest, `.env`, `.dockerignore` or `known_hosts`: 64 MiB.
 - proconsul's configuration: 16 MiB per file; 64 levels of nesting; numbers of 64 bits.
 """
 
@@ -95,6 +96,7 @@ NESTING = Limit("nesting", "the nesting", 100, "levels")
 NUMBER = Limit("number", "a number", 1000, "digits")
 LINE = Limit("line", "a line", 64 << 20, "bytes", adjustable=True)
 UNPACKED = Limit("unpacked", "the unpacked size", 256 << 20, "bytes", adjustable=True)
+TEXT_FILE = Limit("file", "the file", 64 << 20, "bytes")
 
 NODES = Limit("nodes", "the number of nodes", 1000, "nodes", adjustable=True)
 SIMULATED_NODES = Limit("simulated-nodes", "the number of simulated nodes", 100, "nodes", adjustable=True)

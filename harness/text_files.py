@@ -1,19 +1,22 @@
-"""Reads the files that users edit by hand, such as plans and scenarios, in the encodings that editors
-save."""
+"""Reads users' files, such as histories, plans and inventories, in the encodings that editors save."""
 
 from __future__ import annotations
 
+import json
 import math
 import re
 import tomllib
 import unicodedata
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 from splitbrain.harness import limits
-from splitbrain.harness.history import BrokenHistory, files
 from splitbrain.harness.limits import Limit
 
+_WINDOWS = "cp1252"
+_UTF8_IN_WINDOWS_TEXT = "|".join("\ufeff" + bytes(range(128, 256)).decode(_WINDOWS, "ignore")).encode()
+"""A pattern for a byte-order mark, or a character of Windows-1252, in its UTF-8 form."""
 _YAML = re.compile(r"---|%YAML|- |[\w-]+:(?:\s|$)")
 _BARE_TEXT = re.compile(r"[=,][ \t\[]*([\w./][\w./:+ -]*?)[ \t]*(?=[,#\]}]|$)")
 _DEEP_KEY = re.compile(rf"""(?:\.[ \t]*(?:[\w-]+|"[^"\n]*"|'[^'\n]*')[ \t]*){{{limits.NESTING.default}}}""")
@@ -26,9 +29,40 @@ class InvalidToml(Exception):
 class UnsupportedEncoding(Exception):
     """The file is in no supported encoding. The message names the file and the remedy."""
 
+    def __init__(self, path: Path, line: int, why: str) -> None:
+        super().__init__(path, line, why)
+        self.line, self.why = line, f"{why}: save the file as UTF-8"
 
-def read_text(path: Path, size: Limit) -> str:
-    """Return the file's text with LF line ends and no byte-order mark.
+    def __str__(self) -> str:
+        return f"{self.args[0]}:{self.line}: {self.why}"
+
+
+def decode_text(path: Path, data: bytes, warnings: list[str] | None = None) -> str:
+    """Decode a file's content from UTF-8, UTF-16, UTF-32 or Windows-1252. Raises UnsupportedEncoding.
+
+    Windows-1252 is a guess, because it fits almost any bytes, so a warning is appended to `warnings`.
+    """
+    # charset-normalizer judges by statistics, and mistakes some short files in each form of Unicode. The
+    # first bytes name that form with certainty.
+    try:
+        return data.decode(json.detect_encoding(data))
+    except UnicodeDecodeError as error:
+        line = error.object.count(b"\n", 0, error.start) + 1
+    from charset_normalizer import from_bytes  # slow to import, and nodes lack it
+
+    match = from_bytes(data, cp_isolation=[_WINDOWS], threshold=math.inf).best()
+    with suppress(UnicodeDecodeError):  # the library tries only parts of a large file
+        if match is not None and "\0" not in (text := str(match)):
+            if re.search(_UTF8_IN_WINDOWS_TEXT, data):  # one letter would become two different values
+                raise UnsupportedEncoding(path, line, "not UTF-8, although other parts of the file are")
+            if warnings is not None:
+                warnings.append(f"{path}:{line}: not UTF-8; the file is read as Windows-1252")
+            return text
+    raise UnsupportedEncoding(path, line, "not UTF-8, UTF-16, UTF-32 or Windows-1252 text")
+
+
+def read_text(path: Path, size: Limit = limits.TEXT_FILE) -> str:
+    """Return the file's text with LF line ends and no byte-order marks.
 
     Raises UnsupportedEncoding, LimitExceeded, OSError.
     """
@@ -36,12 +70,8 @@ def read_text(path: Path, size: Limit) -> str:
     with path.open("rb") as file:
         data = file.read(size.value + 1)
     size.check(len(data), path)  # a pipe has no size until it is read
-    try:
-        return files.decode_text(path, files.convert_to_utf8(path, data)).replace("\r\n", "\n")
-    except BrokenHistory as error:
-        raise UnsupportedEncoding(
-            f"{path}:{error.line}: not UTF-8 or UTF-16 text: save the file as UTF-8"
-        ) from error
+    text = decode_text(path, data).replace("\r\n", "\n").replace("\r", "\n")
+    return text.replace("\n\ufeff", "\n").lstrip("\ufeff")  # joined files have a mark before each part
 
 
 def parse_toml(text: str, name: str, advice: str) -> dict[str, Any]:

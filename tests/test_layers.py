@@ -33,10 +33,10 @@ LAYERS = {
         store
         systems
         faults
-        generator text_files.py worlds
+        generator worlds
         __init__.py history
         log_errors old_messages.py workers workload_profile.py
-        secrecy
+        secrecy text_files.py
         durations.py errors.py kernels limits.py remedies.py terminal.py verdict.py /impl
     """,
     "harness/campaigns/": """

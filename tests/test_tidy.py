@@ -31,6 +31,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
         "harness.history",
         "harness.kernels",
         "harness.limits",
+        "harness.text_files",
         "harness.errors",
         "harness.old_messages",
     ),

@@ -273,9 +273,6 @@ def _check_file(file: str, options: Options) -> int:
     """Check one file, print the result, and return its exit code. Raises BrokenHistory, OSError."""
     if options.format is not None:
         _require_file_format(file, options.format)
-    files.refuse_decompression_bomb(
-        files.resolve_history_path(Path(file))
-    )  # before Numba is loaded, which takes as long
     _announce_kernel_compilation()
     warnings: list[str] = []
     try:
@@ -309,8 +306,10 @@ def _require_file_format(file: str, wanted: str) -> None:
     path = files.resolve_history_path(Path(file))
     if not path.is_file():  # a pipe cannot be read twice
         return
-    with files.open_decompressed(path) as opened:
-        head = files.convert_to_utf8(path, opened.read(1 << 16), is_whole=False)
+    with files.open_seekable(path) as opened:
+        head = opened.read(1 << 16)
+        # UTF-16 and UTF-32 have zero bytes, and can only be converted whole.
+        head = files.convert_to_utf8(path, head + opened.read(), []) if 0 in head else files.normalize(head)
     is_empty = b"".join(head.split()) in (b"", b"[]")  # an empty history is valid in both formats
     is_json = formats.detect_format(head, formats.ReadOptions()).name == "json"
     if not is_empty and is_json != (wanted == "json"):

@@ -58,7 +58,7 @@ def _split_at_lines(blocks: Iterable[bytes]) -> Iterator[bytes]:
 
 
 def _refuse_lone_carriage_returns(blocks: Iterable[bytes]) -> Iterator[bytes]:
-    """Pass the blocks on. A lone carriage return may be a line end (`files.convert_to_utf8`)."""
+    """Pass the blocks on. A lone carriage return may be a line end (`files.normalize`)."""
     last = b""
     for block in blocks:
         if last == b"\r" or b"\r" in block:
@@ -283,7 +283,7 @@ class ChunkReader:
     def _split_csv(self, texts: list[bytes]) -> list[list[str]]:
         limits.LINE.check(max(map(len, texts), default=0), self._path)
         joined = b"".join(texts)
-        if any(mark in joined for mark in (codecs.BOM_UTF8, b"\x1a", b"\r")):  # see `files.convert_to_utf8`
+        if any(mark in joined for mark in (codecs.BOM_UTF8, b"\x1a", b"\r")):  # see `files.normalize`
             raise IrregularText
         return list(csv_text.split_rows(map(bytes.decode, texts), self._separator))
 

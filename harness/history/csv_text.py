@@ -7,7 +7,7 @@ import io
 import math
 import re
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -28,7 +28,6 @@ SEPARATORS = ",;\t|"
 _CONSTANTS = {"": None, "null": None, "nil": None, "none": None, "true": True, "false": False}
 _NUMBER = re.compile(r"-?(?:0|[1-9][0-9]*)(\.[0-9]+)?([eE][+-]?[0-9]+)?")
 _NO_PATH = Path()
-_RULE = re.compile(r"[-:=+ ]*|```")
 
 
 def detect_separator(line: str, options: ReadOptions) -> str | None:
@@ -50,24 +49,15 @@ def parse(path: Path, text: str, separator: str) -> ParsedRecords:
     starts: list[int] = []
     records = ParsedRecords(path, maps, starts, untyped=True)
     line, line_feeds = 0, text.count("\n")
-
-    def iter_lines_without_comments() -> Iterator[str]:
-        # A comment is recognised only between rows: a quoted cell may span lines.
-        for one in io.StringIO(text, newline=None):
-            is_comment = header and rows.line_num == line and _starts_comment(one)
-            if is_comment and one.count(separator) >= len(header) - 1:
-                marked.add(line + 1)
-            yield "\n" if is_comment and line + 1 not in marked else one
-
-    marked: set[int] = set()  # the lines that start like a comment, but have all cells
     header: list[str] = []
     names: list[str] = []
-    rows = split_rows(iter_lines_without_comments(), separator)
+    lines = io.StringIO(text, newline=None).readlines()
+    rows = split_rows(lines, separator)
     field_size_limit = csv.field_size_limit(min(limits.LINE.value, 2**31 - 1))
     try:
         for row in rows:
             start, line = line + 1, rows.line_num
-            if _RULE.fullmatch("".join(row)) or row == header:  # joined files repeat the header
+            if not "".join(row).strip() or row == header:  # joined files repeat the header
                 continue
             if not header:
                 header, names = row, parse_column_names(path, start, row)
@@ -80,9 +70,10 @@ def parse(path: Path, text: str, separator: str) -> ParsedRecords:
         raise BrokenHistory(path, line + 1, f"not CSV: {error}") from error
     finally:
         csv.field_size_limit(field_size_limit)
-    if 0 < len(marked := marked.intersection(records.lines)) < len(records.lines):
-        why = "this row may be commented out: delete it, or put its first cell in quotes"
-        raise BrokenHistory(path, min(marked), why)
+    marked = [start for start in starts if _starts_comment(lines[start - 1])]
+    if 0 < len(marked) < len(starts):
+        why = "CSV has no comments: delete this row, or put its first cell in quotes"
+        raise BrokenHistory(path, marked[0], why)
     if records.maps:
         if line > line_feeds and records.lines[-1] == line:
             warn_of_unfinished_cell(records, text)
@@ -101,17 +92,15 @@ def _starts_comment(text: str) -> bool:
 
 
 def may_have_other_rows(columns: Sequence[Column], header: Sequence[str]) -> bool:
-    """Return whether a row of these columns may be a comment, a horizontal rule or a repeated header."""
-    is_blank = np.ones(len(columns[0]), np.bool_)
-    is_rule = is_header = is_blank
+    """Return whether a row of these columns may be a comment, blank, or a repeated header."""
+    is_blank = is_header = np.ones(len(columns[0]), np.bool_)
     for column, name in zip(columns, header, strict=True):
         is_word = column.is_object()
         if column.test(_starts_comment, is_blank & is_word).any():
             return True
         is_blank = column.test(lambda cell: not cell.strip(), is_blank & is_word)
-        is_rule = column.test(lambda cell: _RULE.fullmatch(cell.strip("`")), is_rule & is_word)
         is_header = is_header & column.is_in(name)
-    return bool((is_rule | is_header).any())
+    return bool((is_blank | is_header).any())
 
 
 def warn_of_unfinished_cell(records: ParsedRecords, ending: str) -> None:

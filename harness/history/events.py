@@ -267,6 +267,9 @@ def _read_event_types(fields: FieldRoles) -> Column:
     if (at := find_first(types.is_in(None))) is None:
         return types
     wrong = column[at]
+    if wrong in (None, "") and fields.records.untyped and fields.has_role("type"):
+        row = format_truncated_repr(",".join(map(str, fields.records.maps[at].values())))
+        raise fields.records.make_error_at(at, f"not an event: the row {row} has no type: fix or delete it")
     if wrong in (None, ""):
         present = format_field_list(fields.records.maps[at]) or "an empty map"
         raise fields.records.make_error_at(

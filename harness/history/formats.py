@@ -44,7 +44,6 @@ from splitbrain.harness.history import (
     native,
 )
 from splitbrain.harness.history.absent_results import describe_absent_results, has_results_of
-from splitbrain.harness.history.files import open_decompressed
 from splitbrain.harness.history.json_array import write_json
 from splitbrain.harness.history.long_fractions import may_have_long_fractions
 from splitbrain.harness.history.records import ParsedRecords, ReadOptions, format_truncated_repr
@@ -58,7 +57,6 @@ __all__ = [
     "WRITERS",
     "ReadOptions",
     "detect_format",
-    "open_decompressed",
     "read",
     "read_with_options",
     "write_edn",
@@ -87,7 +85,7 @@ _STARTS_EDN = re.compile(
 )
 _COLLECTION_TAG = re.compile(rb"\#[A-Za-z][\w./-]*+\s*+(?=[\[(]%s(?:\{|%s))" % (_GAP, _TAG))
 """As in `#jepsen/history [{...}]`, which is no comment."""
-_COMMENT = re.compile(rb"(?:\#|//|;|--\s)[^\n]*|/\*.*?\*/", re.DOTALL)
+_COMMENT = re.compile(rb"(?:\#|//|;)[^\n]*")
 _LIKE_AN_EVENT = re.compile(r"""[{}]|["':](?:invoke|ok|fail|info)\b|[,;|\t]\s*invoke\b""", re.IGNORECASE)
 
 
@@ -161,7 +159,7 @@ def _read_any_format(path: Path, options: ReadOptions, keep: bool, on_progress: 
         records = _parse_in_chunks(path, file, options, on_progress)
         if records is None:
             file.seek(0)
-            records = _parse_records(path, files.convert_to_utf8(path, file.read()), options)
+            records = _parse_records(path, file, options)
         file.seek(0)
         records.is_encoded_by_splitbrain = is_run or bool(_ENCODED_EVENT.match(file.read(200)))
     return events.build_history(records, options)
@@ -187,7 +185,7 @@ def _parse_in_chunks(
     """Parse a large file in UTF-8 that is an array, or has one record on each line. Else return None."""
     head, size = file.read(2 * _LOG_SAMPLE_BYTES), file.seek(0, os.SEEK_END)
     text = head.removeprefix(codecs.BOM_UTF8)
-    if size < native.LARGE_BYTES or files.convert_to_utf8(path, head, is_whole=False) != text:
+    if size < native.LARGE_BYTES or b"\0" in head or files.normalize(head) != text:
         return None
     format_ = detect_format(text, options)
     if format_.name not in _BYTES_PER_SECOND or format_.start > _LOG_SAMPLE_BYTES:
@@ -271,29 +269,29 @@ def _is_csv_data_row(data: bytes, position: int, separator: str, header: str) ->
     return not is_other and line.count(separator) >= header.count(separator)
 
 
-def _parse_records(path: Path, data: bytes, options: ReadOptions) -> ParsedRecords:
+def _parse_records(path: Path, file: IO[bytes], options: ReadOptions) -> ParsedRecords:
+    notes: list[str] = []
+    data = files.convert_to_utf8(path, file.read(), notes)
     format_ = detect_format(data, options)
-    notes = _describe_preamble(path, format_)
+    notes += _describe_preamble(path, format_)
     if format_.name == "empty":
         return ParsedRecords(path, [], [], [f"{path}: the file is empty"])
     if format_.start:
         data = b"\n" * data.count(b"\n", 0, format_.start) + data[format_.start :]
     if format_.name == "csv":
-        records = csv_text.parse(path, files.decode_text(path, data, notes), format_.separator)
+        records = csv_text.parse(path, data.decode(), format_.separator)
     elif format_.name == "json":
         records = json_text.parse(path, data, options)
     elif format_.name == "edn":
-        text = files.decode_text(path, data)
-        records = edn_text.parse(path, text, data.lstrip(b"\n")[:1] in b"[(", options)
+        records = edn_text.parse(path, data.decode(), data.lstrip(b"\n")[:1] in b"[(", options)
     else:
-        records = _parse_jepsen_log(path, data, notes)
+        records = _parse_jepsen_log(path, data.decode())
     records.notes += notes
     records.may_have_long_fractions = may_have_long_fractions(data)
     return records
 
 
-def _parse_jepsen_log(path: Path, data: bytes, notes: list[str]) -> ParsedRecords:
-    text = files.decode_text(path, data, notes)
+def _parse_jepsen_log(path: Path, text: str) -> ParsedRecords:
     if edn_text.is_jepsen_log(text):
         return edn_text.parse_jepsen_log(path, text)
     where = f" within the limit of {_PREAMBLE_LINES} title lines" * (text.count("\n") > _PREAMBLE_LINES)

@@ -1,7 +1,7 @@
-"""Parses JSON: lines, consecutive indented objects, or arrays. Comments and trailing commas are allowed.
+"""Parses JSON: lines, consecutive indented objects, or arrays.
 
-A large array takes about twice as long to read as one record on each line. An object around the array,
-comments between records, or over 64 fields cost several times the time and memory.
+A large array takes about twice as long to read as one record on each line. An object around the array, or
+over 64 fields, cost several times the time and memory.
 """
 
 from __future__ import annotations
@@ -18,14 +18,11 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.harness import limits
-from splitbrain.harness.history import BrokenHistory, files
+from splitbrain.harness.history import BrokenHistory
 from splitbrain.harness.history.long_fractions import parse_fraction
-from splitbrain.harness.history.records import ParsedRecords, ReadOptions
+from splitbrain.harness.history.records import ParsedRecords, ReadOptions, format_truncated_repr
 from splitbrain.harness.history.roles import find_record_array
 
-_STRING = rb'"[^"\\\n]*+(?:\\.[^"\\\n]*+)*+"'
-_COMMENT = re.compile(rb"(%s)|(?:\#|//|;|```)[^\n]*|/\*.*?(?:\*/|\Z)|\"[^\n]*" % _STRING, re.DOTALL)
-_TRAILING_COMMA = re.compile(rb"(%s)|(\"[^\n]*)|,(?=\s*+(?:[\]}]|\Z))" % _STRING)
 _LONG_NUMBER = re.compile(rb'"[^"\n]*+"|(?<![0-9])([0-9]{%d})' % (limits.NUMBER.default + 1))
 _SEPARATOR = re.compile(rb"\}\s*+(,)\s*+\{")
 _NOT_STRUCTURE = bytes(set(range(256)) - set(b'"[]{}:\n'))
@@ -115,8 +112,13 @@ def parse(path: Path, data: bytes, options: ReadOptions) -> ParsedRecords:
     notes: list[str] = []
     try:
         outline, values = _decode_documents(path, data)
-    except (BrokenHistory, limits.LimitExceeded):  # brackets in comments count as nesting
-        outline, values = _decode_leniently(path, data, notes)
+    except BrokenHistory as error:
+        body, _, last = data.rpartition(b"\n")
+        if "truncated" not in error.why or not last.startswith(b"{") or not body.lstrip().startswith(b"{"):
+            raise
+        outline, values = _decode_documents(path, body)
+        line = data.count(b"\n") + 1
+        notes.append(f"{path}:{line}: the last line is cut short; the history ends before it")
     depth, before = 1, 0
     if values and set(map(type, values)) == {list}:
         depth, values = 2, [one for array in values for one in array]
@@ -225,7 +227,6 @@ def _decode_documents(path: Path, data: bytes) -> tuple[_JsonStructureIndex, lis
     except RecursionError:  # an unpaired quote hid the brackets from the outline
         raise limits.LimitExceeded(path, limits.NESTING) from None
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
-        files.decode_text(path, data)
         byte = re.search(r"\(byte (\d+)\)", str(error))
         exponent = None if byte or "range" not in str(error) else re.search(rb"[0-9][eE]|[0-9]{300}", data)
         position = int(byte[1]) if byte else exponent.start() if exponent else len(data.rstrip())
@@ -233,41 +234,12 @@ def _decode_documents(path: Path, data: bytes) -> tuple[_JsonStructureIndex, lis
         why = re.sub(r"^JSON is malformed: | \(byte \d+\)", "", str(error))[:200]
         if constant := re.search(rb"NaN|Infinity", data[max(0, position - 1) : position + 9]):
             why = f"JSON has no {constant[0].decode()}: replace it by null, or put it in quotes"
+        elif byte and (rest := data[position : position + 20].strip()):
+            why += f" at {format_truncated_repr(rest.splitlines()[0].decode(errors='replace'))}"
         previous = data[data.rfind(b"\n", 0, max(0, position - 1)) + 1 : position]
         if re.fullmatch(rb"\{.*(?<![},\r])\r?\n", previous):
             line -= 1  # the decoder notices an unfinished line only on the next one
         raise BrokenHistory(path, line, f"not JSON: {why}") from error
-
-
-def _decode_leniently(path: Path, data: bytes, notes: list[str]) -> tuple[_JsonStructureIndex, list[Any]]:
-    """Decode JSON like `_decode_documents`, but tolerate comments, extra commas and a truncated last line.
-
-    A truncated line is dropped, and a warning is appended to `notes`.
-    """
-
-    def blank_out_comment(match: re.Match[bytes]) -> bytes:
-        is_unclosed = match[0].startswith(b"/*") and not match[0].endswith(b"*/")
-        return match[0] if is_unclosed or match[0].startswith(b'"') else b" " + b"\n" * match[0].count(b"\n")
-
-    if any(mark in data for mark in (b"#", b"//", b";", b"/*", b"```")):
-        data = _COMMENT.sub(blank_out_comment, data)
-    if re.search(rb",\s*+(?:[\]}]|\Z)", data):
-        data = _TRAILING_COMMA.sub(rb"\1\2", data)
-    try:
-        return _decode_documents(path, data)
-    except BrokenHistory as error:
-        if data.lstrip().startswith(b"["):
-            raise
-        body, _, last = data.rpartition(b"\n")
-        try:
-            if "truncated" in error.why and last.startswith(b"{") and body.strip():
-                decoded = _decode_documents(path, body)
-                line = data.count(b"\n") + 1
-                notes.append(f"{path}:{line}: the last line is cut short; the history ends before it")
-                return decoded
-            return _decode_documents(path, b"[" + data + b"]")  # objects with commas between them
-        except BrokenHistory:
-            raise error from None
 
 
 def _locate_array(array: list[Any], document: Any) -> tuple[int, int]:

@@ -133,8 +133,7 @@ def unpack_run_files(page: Path, directory: Path) -> None:
         raise NoEmbeddedRun("the run was too large to embed: check its directory in the store instead")
     try:
         packed = base64.b64decode(found[1])
-        content = io.BufferedReader(files.GzipReader(io.BytesIO(packed), page))
-        with tarfile.open(fileobj=content, mode="r|", bufsize=1 << 20) as archive:
+        with tarfile.open(fileobj=files.decompress(packed, page), mode="r|", bufsize=1 << 20) as archive:
             size = 0
             for count, entry in enumerate(archive):
                 size += entry.size

@@ -8,7 +8,7 @@ are translated to their replacements.
 
 from __future__ import annotations
 
-import codecs
+import json
 import math
 import re
 from collections.abc import Iterator
@@ -68,19 +68,12 @@ def parse_settings(data: bytes, source: str, file_format: str, warnings: list[st
 
 
 def _decode_text(data: bytes, source: str) -> str:
-    """Decode UTF-8 or UTF-16, with or without a byte-order mark."""
-    encoding = "utf-8-sig"
-    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        encoding = "utf-16"
-    elif b"\0" in data[:2]:  # a configuration starts with an ASCII character
-        encoding = "utf-16-le" if data[0] else "utf-16-be"
+    """Decode UTF-8, UTF-16 or UTF-32, with or without a byte-order mark."""
     try:
-        return data.decode(encoding).replace("\r\n", "\n").replace("\r", "\n")
+        return data.decode(json.detect_encoding(data)).replace("\r\n", "\n").replace("\r", "\n")
     except UnicodeDecodeError as error:
         line = data.count(b"\n", 0, error.start) + 1
-        raise BrokenConfig(
-            f"{source}, line {line}: the text is not UTF-8 or UTF-16: save it as UTF-8"
-        ) from error
+        raise BrokenConfig(f"{source}, line {line}: the text is not UTF-8: save it as UTF-8") from error
 
 
 def _parse_hcl_or_json(text: str, source: str, file_format: str) -> dict[str, Any]:

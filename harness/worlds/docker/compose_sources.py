@@ -8,6 +8,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from splitbrain.harness.limits import LimitExceeded
+from splitbrain.harness.text_files import UnsupportedEncoding, read_text
 from splitbrain.harness.worlds import SetupError
 
 # Both are in Compose's order of preference.
@@ -84,8 +86,8 @@ def read_variable(directory: Path, name: str) -> str | None:
 
     is_disabled = os.environ.get("COMPOSE_DISABLE_ENV_FILE", "").lower() in ("1", "t", "true")
     for file in (os.environ.get("COMPOSE_ENV_FILES") or (os.devnull if is_disabled else ".env")).split(","):
-        with suppress(OSError):
-            text = (directory / file).read_text(errors="replace")
+        with suppress(OSError, UnsupportedEncoding, LimitExceeded):  # Compose reports a bad file
+            text = read_text(directory / file)
             for key, quote, value in re.findall(
                 r"""(?m)^(?:export )? *(\w+) *[=:] *(["']?)(.*?)\2(?: +#.*| *)$""", text
             ):

@@ -13,6 +13,8 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
+from splitbrain.harness.limits import LimitExceeded
+from splitbrain.harness.text_files import UnsupportedEncoding, read_text
 from splitbrain.harness.worlds import SetupError
 
 _TOKEN = re.compile(r"\*\*/?|\\.|\[(?:\\.|[^\]\\])+\]|.")
@@ -57,8 +59,11 @@ def _read_ignore_rules(dockerfile: Path) -> list[tuple[re.Pattern[str], str | No
     candidates = (dockerfile.with_name(name) for name in (f"{dockerfile.name}.dockerignore", ".dockerignore"))
     if (file := next((one for one in candidates if one.is_file()), None)) is None:
         return []
-    rules = []
-    for number, line in enumerate(file.read_text("utf-8-sig", "surrogateescape").split("\n"), 1):
+    try:
+        text, rules = read_text(file), []
+    except (UnsupportedEncoding, LimitExceeded) as error:
+        raise SetupError(str(error)) from error
+    for number, line in enumerate(text.split("\n"), 1):
         if line.startswith("#") or not (line := line.strip()):
             continue
         pattern = posixpath.normpath(line.removeprefix("!").strip()).lstrip("/")

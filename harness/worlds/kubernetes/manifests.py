@@ -20,6 +20,8 @@ from functools import cache, lru_cache
 from pathlib import Path
 from typing import Any
 
+from splitbrain.harness.limits import LimitExceeded
+from splitbrain.harness.text_files import UnsupportedEncoding, read_text
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.kubernetes import keys, labels, memory, outside, pods, variables
 from splitbrain.harness.worlds.kubernetes.agent import GATE_FILE, PROBE_PORT
@@ -213,6 +215,8 @@ def read_manifests(
         manifests.finish(namespace)
     except OSError as error:
         raise SetupError(f"--manifests: {error.filename}: {error.strerror}") from error
+    except (UnsupportedEncoding, LimitExceeded) as error:
+        raise SetupError(str(error)) from error
     except yaml.MarkedYAMLError as error:
         raise SetupError(f"{place}: {_explain_syntax_error(error)}") from None
     except (SetupError, yaml.YAMLError) as error:
@@ -265,7 +269,7 @@ def _run_helm(command: tuple[str, ...], versions: object) -> bytes:
     return done.stdout
 
 
-def _read_texts(paths: Sequence[Path], namespace: str) -> Iterator[tuple[Path, bytes]]:
+def _read_texts(paths: Sequence[Path], namespace: str) -> Iterator[tuple[Path, str | bytes]]:
     if (paths[0] / "Chart.yaml").is_file() or paths[0].suffix == ".tgz":
         if shutil.which("helm") is None:
             raise SetupError("a chart needs the program `helm`: install it")
@@ -282,7 +286,7 @@ def _read_texts(paths: Sequence[Path], namespace: str) -> Iterator[tuple[Path, b
             raise SetupError(f"write the output of `kubectl kustomize {path}` to a file, and name that")
         inside = (one for one in path.glob("*") if one.suffix in (".yaml", ".yml", ".json"))
         for file in sorted(inside) if path.is_dir() else [path]:
-            yield file, file.read_bytes()
+            yield file, read_text(file)
 
 
 def _drop_nulls(value: Any, parent: object = None) -> Any:

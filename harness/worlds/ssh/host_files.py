@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import codecs
+from dataclasses import replace
 from pathlib import Path
 
-from splitbrain.harness import limits
+from splitbrain.harness import limits, text_files
 from splitbrain.harness.worlds import SetupError
 
 FILE_BYTES_MAX = 1 << 20
@@ -15,28 +15,18 @@ NESTING_MAX = 16
 
 
 def read_text(path: Path) -> str:
-    """Read a text file in UTF-8 or UTF-16, and convert its line endings to newlines.
-
-    Bytes that are not valid UTF-8, as in a comment in another encoding, become lone surrogates. Raises
-    SetupError if the file is unreadable, too large, or not text.
-    """
+    """Return a file's text with LF line ends. Raises SetupError if it is unreadable, too large or binary."""
     try:
-        with path.open("rb") as file:
-            data = file.read(FILE_BYTES_MAX + 1)
+        text = text_files.read_text(path, replace(limits.TEXT_FILE, default=FILE_BYTES_MAX))
     except OSError as error:
         raise SetupError(f"{path}: it cannot be read: {error.strerror}") from error
-    if len(data) > FILE_BYTES_MAX:
-        raise SetupError(f"{path}: it is larger than the limit of 1 MiB: list only the hosts of the test")
-    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        text = data.decode("utf-16", "replace")
-    elif b"\0" in data[:2]:
-        text = data.decode("utf-16-le" if data[0] else "utf-16-be", "replace")
-    else:
-        text = data.decode("utf-8", "surrogateescape")
+    except limits.LimitExceeded as error:
+        raise SetupError(f"{error}: list only the hosts of the test") from error
+    except text_files.UnsupportedEncoding as error:
+        raise SetupError(str(error)) from error
     if "\0" in text:
         raise SetupError(f"{path}: it is not a text file: save it as UTF-8")
-    # Concatenated files have a byte-order mark in the middle.
-    return text.replace("\ufeff", "").replace("\r\n", "\n").replace("\r", "\n")
+    return text
 
 
 def check_host_count(count: int, location: str) -> None:

@@ -13,6 +13,9 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from splitbrain.harness.limits import LimitExceeded
+from splitbrain.harness.text_files import UnsupportedEncoding, read_text
+from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.ssh.host import Host
 from splitbrain.harness.worlds.ssh.ssh_config import matches_patterns
 
@@ -65,16 +68,18 @@ def format_host_name(host: Host) -> str:
 def load_host_keys(host: Host) -> KnownKeys:
     """Read the known_hosts files, and return the keys that they list for the host.
 
-    As in ssh, unreadable files and malformed lines are skipped.
+    As in ssh, unreadable files and malformed lines are skipped. Raises SetupError.
     """
     keys = KnownKeys()
     lists = {"": keys.plain, "@cert-authority": keys.authorities, "@revoked": keys.revoked}
     name = format_host_name(host)
     for file in host.known:
         try:
-            lines = Path(os.path.expanduser(file)).read_text("utf-8-sig", "replace").splitlines()
+            lines = read_text(Path(os.path.expanduser(file))).splitlines()
         except OSError:
             continue
+        except (UnsupportedEncoding, LimitExceeded) as error:  # the file may revoke a key
+            raise SetupError(str(error)) from error
         for words in map(str.split, lines):
             marker = words.pop(0) if words and words[0].startswith("@") else ""
             if len(words) < 3 or words[0].startswith("#") or marker not in lists:

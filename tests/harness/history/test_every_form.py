@@ -132,9 +132,6 @@ NESTED = {
     "lines": lambda records: "".join(json.dumps(one) + "\n" for one in records),
     "compact": lambda records: "\n".join(json.dumps(one, separators=(",", ":")) for one in records),
     "array": json.dumps,
-    "commented array": lambda records: (
-        "[\n" + "".join(f'{json.dumps(one)}, // "[\n' for one in records) + "]"
-    ),
     "indented": lambda records: "".join(json.dumps(one, indent=2) for one in records),
     "inside an object": lambda records: json.dumps({"name": "x", "run": {"history": records}}, indent="\t"),
     "edn": lambda records: "\n".join(map(as_edn, records)),

@@ -299,10 +299,15 @@ def test_skipped_text_is_reported(saved, text, warning):
         (CSV + "0,invoke,wri", 4, "cut short"),
         (CSV + "Total,2\n", 4, "its type is '2'"),
         ("type,f,value,value\n", 1, "two columns"),
-        (TEXT.encode().replace(b"write", b"wr\xe9te"), 1, "not UTF-8"),
+        (TEXT.encode().replace(b"write", b"wr\x81te"), 1, "not UTF-8"),
+        (TEXT + "// done\n", 7, "not JSON: invalid character at '// done'"),
+        ("```json\n" + TEXT + "```\n", 8, "not JSON: invalid character at '```'"),
+        (json.dumps(stale())[:-1] + ",]", 1, "trailing comma"),
+        (CSV + "```\n", 4, "the row '```' has no type"),
+        (CSV + "# done\n", 4, "CSV has no comments"),
         (gzip.compress(TEXT.encode())[:40] + b"\xff" * 60, 1, "not gzip, or damaged"),
     ],
-    ids=range(17),
+    ids=range(22),
 )
 def test_damage_is_refused_with_its_line(saved, text, line, why):
     with pytest.raises(BrokenHistory, match=why) as raised:
@@ -331,6 +336,31 @@ def test_damage_is_refused_with_its_line(saved, text, line, why):
 )
 def test_a_cell_is_read_as_its_value(saved, cell, value):
     assert read(saved(f"process,type,f,value\n0,invoke,write,{cell}\n")).ops[0].value == value
+
+
+ACCENTED = "process,type,f,value\n0,invoke,write,é\n0,ok,write,é\n1,invoke,read,\n1,ok,read,"
+
+
+@pytest.mark.parametrize("is_large", [False, True])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be", "utf-32-le", "cp1252"])
+def test_the_encoding_changes_no_verdict(check, saved, monkeypatch, encoding, is_large):
+    if is_large:
+        read_as_large(monkeypatch)
+    code, output = check(saved(f"{ACCENTED}é\n".encode(encoding)))
+    assert (code, "is read as Windows-1252" in output) == (
+        VALID,
+        encoding == "cp1252",
+    )
+    code, output = check(saved(f"{ACCENTED}€\n".encode(encoding)))
+    assert (code, "€" in output) == (INVALID, True)
+
+
+@pytest.mark.parametrize("is_large", [False, True])
+def test_a_history_in_two_encodings_is_refused(check, saved, monkeypatch, is_large):
+    if is_large:
+        read_as_large(monkeypatch)
+    code, output = check(saved(ACCENTED.encode() + "é\n".encode("cp1252")))
+    assert (code, ":5: not UTF-8, although other parts of the file are" in output) == (BROKEN, True)
 
 
 def test_cells_are_strings_to_the_kv_model(check, saved):
@@ -445,9 +475,3 @@ def test_text_of_a_file_cannot_control_the_terminal(capsys, tmp_path):
     assert len(out.splitlines()) == 2
     assert r"k\x1b[2K\rother.json" in out
     assert (out + err).replace("\n", "").replace("\t", "").isprintable()
-
-
-def test_json_may_be_pasted_with_its_markdown_fence(tmp_path):
-    path = tmp_path / "history"
-    path.write_text('```json\n{"process": 0, "type": "invoke", "f": "write", "value": "```"}\n```\n')
-    assert [op.value for op in read(path).ops] == ["```"]

@@ -157,10 +157,10 @@ def test_a_duration_gives_the_other_end(check):
 
 def test_a_row_that_may_be_a_comment_is_refused(check):
     text = table("op,value", "write,1", "write,2", "read,1")
-    assert ":3: this row may be commented out" in check(text.replace("\n1,", "\n#1,"), BROKEN)
+    assert ":3: CSV has no comments" in check(text.replace("\n1,", "\n#1,"), BROKEN)
     check(text.replace("\n1,", '\n"#1",'), INVALID)
     check(text.replace("\n", "\n#", 3), INVALID)
-    check(f"```csv\n{text}```\n", INVALID)
+    assert ":6: " in check(f"```csv\n{text}```\n", BROKEN)
 
 
 @pytest.mark.parametrize("reply", ["", "OK", "1", "red"])

@@ -44,7 +44,7 @@ def test_encoding_and_line_ends_do_not_matter(tmp_path, encoding, newline):
 PLANS = {
     "yaml": ("# nightly\nbudget: 8h\nruns:\n  - world: sim\n", "plans are TOML"),
     "yaml document": ("---\nruns: []\n", "plans are TOML"),
-    "latin-1": (RUN + "# größer\n", "night.toml:4: not UTF-8"),
+    "no text": (RUN + "# gr\x81n\n", "night.toml:4: not UTF-8"),
     "deep": (RUN + f"nodes = {DEEP}", "100 levels"),
     "rather deep": (RUN + "nodes = " + "[" * 120 + "]" * 120, "100 levels"),
     "deep key": ("a." * 100_000 + "a = 1", "100 levels"),

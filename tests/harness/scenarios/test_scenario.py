@@ -140,7 +140,7 @@ def test_operations_wait_for_their_thread_and_not_for_each_other() -> None:
         ('{"workload": "register", "time_limit": 1', "truncated"),
         ('{"workload": "register", "time_limit": NaN}', "invalid character"),
         ('{"workload": "register", "time_limit": 1e999}', "out of range - at `$.time_limit`"),
-        ('{"workload": "\udcff", "time_limit": 1}', "not UTF-8"),
+        ('{"workload": "\udc81", "time_limit": 1}', "not UTF-8"),
         ('{"workload": "register", "time_limit": 1, "fault": []}', "unknown field `fault`"),
         ('{"workload": "register", "time_limit": -1}', "time_limit is -1"),
         ('{"workload": "register", "time_limit": 1, "rate": 0}', "rate is 0"),

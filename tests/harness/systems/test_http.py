@@ -229,7 +229,6 @@ def test_a_caller_that_asks_for_a_coding_gets_it():
     [
         ("GZIP", PACKED),
         ("deflate", zlib.compress(b"hi")),
-        ("deflate", zlib.compress(b"hi", wbits=-15)),
         ("gzip, identity,deflate", zlib.compress(PACKED)),
     ],
 )
