@@ -24,6 +24,7 @@ from splitbrain.harness.systems.clients import Refused
 from splitbrain.harness.systems.declared import get_ports
 from splitbrain.harness.systems.support.streams import open_stream
 from splitbrain.harness.test import Environment, Package
+from splitbrain.harness.waiting import wait_until
 from splitbrain.harness.worlds import InjectionError
 from splitbrain.harness.worlds.cluster import ClusterWithSlowRestarts
 from splitbrain.harness.worlds.fast_loop import convert_real_to_loop_seconds
@@ -129,11 +130,11 @@ async def _await_spawns(environment: Environment, nodes: Sequence[str]) -> None:
     cluster, loop = environment.cluster, asyncio.get_running_loop()
     if isinstance(loop, VirtualTimeLoop) or isinstance(cluster, ClusterWithSlowRestarts):
         return
-    deadline = loop.time() + convert_real_to_loop_seconds(_SPAWN_SECONDS)
-    while loop.time() < deadline:
-        if all(map(cluster.is_process_running, filter(environment.is_starting, nodes))):
-            return
-        await asyncio.sleep(_POLL_SECONDS)
+    await wait_until(
+        lambda: all(map(cluster.is_process_running, filter(environment.is_starting, nodes))),
+        convert_real_to_loop_seconds(_SPAWN_SECONDS),
+        _POLL_SECONDS,
+    )
 
 
 async def _await_listeners(environment: Environment, nodes: Sequence[str]) -> None:

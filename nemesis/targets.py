@@ -13,6 +13,7 @@ The same holds for a third-party service under `AIMED_KINDS`.
 from __future__ import annotations
 
 import asyncio
+import math
 import re
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
@@ -24,6 +25,7 @@ from splitbrain.harness.systems import Options, System
 from splitbrain.harness.systems.addresses import explain_fixed_addresses
 from splitbrain.harness.systems.declared import list_third_party_nodes
 from splitbrain.harness.test import Environment
+from splitbrain.harness.waiting import Polls
 from splitbrain.harness.worlds import InjectionError
 from splitbrain.harness.worlds.instants import await_idle
 from splitbrain.nemesis.grudges import compute_majority_size
@@ -162,7 +164,7 @@ async def _await_leader(environment: Environment) -> tuple[str, dict[str, Any]]:
     why = "no leader was known" if named else "the adapter names no leader"
     try:
         async with asyncio.timeout(LEADER_TIMEOUT_SECONDS if named else 0):
-            while True:
+            async for _ in Polls(math.inf, LEADER_POLL_SECONDS):
                 node = await fetch_current_leader(environment)
                 if node in environment.spared:
                     why = f"the leader {node} does not claim to survive the fault"
@@ -174,7 +176,6 @@ async def _await_leader(environment: Environment) -> tuple[str, dict[str, Any]]:
                     raise InjectionError(
                         f"the system's `fetch_leader_node` returned {node!r}, not None or one of {nodes}"
                     )
-                await asyncio.sleep(LEADER_POLL_SECONDS)
     except TimeoutError:
         pass
     possible = list_target_servers(environment)

@@ -37,7 +37,7 @@ LAYERS = {
         __init__.py history
         log_errors old_messages.py workers workload_profile.py
         secrecy text_files.py
-        durations.py errors.py kernels limits.py remedies.py terminal.py verdict.py /impl
+        durations.py errors.py kernels limits.py remedies.py terminal.py verdict.py waiting.py /impl
     """,
     "harness/campaigns/": """
         hunt

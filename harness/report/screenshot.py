@@ -14,13 +14,13 @@ import json
 import shutil
 import sys
 import tempfile
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness import remedies
+from splitbrain.harness.waiting import Polls
 
 if TYPE_CHECKING:
     from selenium.webdriver import Chrome
@@ -86,11 +86,11 @@ def open_page(
         {"features": [{"name": "prefers-color-scheme", "value": "dark" if dark else "light"}]},
     )
     driver.get(page.resolve().as_uri())
-    deadline = time.monotonic() + 60
-    while not (state := driver.execute_script("return document.documentElement.dataset.state")):
-        if time.monotonic() > deadline:
-            raise TimeoutError(f"{page}: not drawn within a minute")
-        time.sleep(0.02)
+    for _ in Polls(60, 0.02):
+        if state := driver.execute_script("return document.documentElement.dataset.state"):
+            break
+    else:
+        raise TimeoutError(f"{page}: not drawn within a minute")
     if state != "drawn":
         raise RuntimeError(f"{page}: {read_console(driver)}")
 

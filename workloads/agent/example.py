@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from typing import Any, Literal, NamedTuple
@@ -13,6 +14,7 @@ from typing import Any, Literal, NamedTuple
 from splitbrain.checkers.agent.examples import is_match
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.test import Test
+from splitbrain.harness.waiting import Polls
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._consul_api import ConsulApi, decode_body
 
@@ -94,7 +96,7 @@ class ExampleRun:
         observed: dict[str, Any] = {}
         with suppress(TimeoutError):
             async with asyncio.timeout(RESPONSE_SECONDS):
-                while True:
+                async for _ in Polls(math.inf, POLL_SECONDS):
                     begun = now()
                     response = await self._api.send(request, send, send_headers)
                     self.headers, seconds = response.headers, round(now() - begun, 3)
@@ -107,7 +109,6 @@ class ExampleRun:
                     observed = {name: seen[name] for name in expected}
                     if not poll or is_match(expected, observed):
                         break
-                    await asyncio.sleep(POLL_SECONDS)
         self._record_step(f"{request} with {send!s:.200}" if send else request, expected, observed)
         return observed["body"]
 
@@ -149,11 +150,10 @@ class ExampleRun:
         expected, shown = {"$all": [has(*lines), {"$size": len(lines)}]}, []
         with suppress(TimeoutError):
             async with asyncio.timeout(RESPONSE_SECONDS):
-                while True:
+                async for _ in Polls(math.inf, POLL_SECONDS):
                     shown = await resolve_name(self.cluster, self.node, name, record_type)
                     if is_match(expected, shown):
                         break
-                    await asyncio.sleep(POLL_SECONDS)
         self._record_step(question, {"body": expected}, {"body": shown})
 
     def _record_step(self, request: str, expected: Mapping[str, Any], observed: Mapping[str, Any]) -> None:

@@ -18,6 +18,7 @@ from splitbrain.harness.systems.described.responses import MISSING
 from splitbrain.harness.systems.described.templates import fill_placeholders, format_value, list_placeholders
 from splitbrain.harness.systems.support.queries import use_client
 from splitbrain.harness.systems.system import LEADER_SECONDS
+from splitbrain.harness.waiting import require
 from splitbrain.harness.worlds import Cluster, SetupError
 
 _STRAGGLER_SECONDS = 0.5
@@ -68,10 +69,8 @@ class WithLeader(DescribedPart):
     async def await_leader(self, cluster: Cluster, options: Options) -> None:
         """Wait until the file's `[leader]` names a node. Raises SetupError."""
         with suppress(TimeoutError):
-            async with asyncio.timeout(self.description.recovery_seconds):
-                while await self.fetch_leader_node(cluster, options) is None:  # noqa: ASYNC110
-                    await asyncio.sleep(0.1)
-                return
+            seconds = self.description.recovery_seconds
+            return await require(lambda: self.fetch_leader_node(cluster, options), seconds, 0.1)
         last, host = self._lookup[-1], self._list_asked_hosts(cluster, options)[0]
         try:
             async with asyncio.timeout(_LOOKUP_SECONDS):

@@ -41,6 +41,7 @@ from splitbrain.harness.systems.support.settings import (
 )
 from splitbrain.harness.systems.support.streams import open_stream
 from splitbrain.harness.systems.unsettled import Unsettled, find_unsettled_node
+from splitbrain.harness.waiting import Polls
 from splitbrain.harness.worlds import Cluster, ClusterOfExistingNodes
 
 GUARANTEES = "etcd documentation, KV API guarantees"
@@ -378,14 +379,12 @@ class Etcd(System):
         fetches such a list.
         """
         others = [one for one in options.nodes if one != node]
-        deadline = asyncio.get_running_loop().time() + JOIN_SECONDS
-        while asyncio.get_running_loop().time() < deadline:
+        async for _ in Polls(JOIN_SECONDS, 0.2):
             known = await asyncio.gather(
                 *(self._has_complete_member_list(cluster, options, one) for one in others)
             )
             if False not in known and 2 * known.count(True) > len(options.nodes):
                 return
-            await asyncio.sleep(0.2)
 
     async def _has_complete_member_list(self, cluster: Cluster, options: Options, node: str) -> bool | None:
         """Return whether the node serves a linearizable read and its member list is complete.

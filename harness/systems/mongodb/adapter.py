@@ -9,6 +9,7 @@ PyMongo 4.18 and later refuse a server of 4.2.
 from __future__ import annotations
 
 import asyncio
+import math
 import re
 import shlex
 import shutil
@@ -35,6 +36,7 @@ from splitbrain.harness.systems.support.settings import (
     require_fresh_reads_of_lone_server,
 )
 from splitbrain.harness.systems.unsettled import Unsettled
+from splitbrain.harness.waiting import Polls
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.harness.worlds.endpoints import get_endpoints
 
@@ -275,11 +277,10 @@ class MongoDB(System):
         """
         async with asyncio.timeout(15):
             for one in _list_replica_sets(options):
-                while True:
+                async for _ in Polls(math.inf, 0.2):
                     with suppress(*_FAILURES):
                         await _await_replication(cluster, options, one, len(options.nodes) - 1)
                         break
-                    await asyncio.sleep(0.2)
         await cluster.wipe(node)
 
     async def are_all_servers_members(self, cluster: Cluster, options: Options) -> bool:
@@ -442,10 +443,8 @@ async def _run_command(
 
 async def _retry_setup_step(cluster: Cluster, step: Callable[[], Awaitable[Any]]) -> None:
     """Call `step` until it succeeds. Raises SetupError if a node exits, or if FORM_SECONDS pass."""
-    loop = asyncio.get_running_loop()
     timeout, remedy = limits.adjust_if_setting_up(FORM_SECONDS)
-    deadline = loop.time() + timeout
-    while True:
+    async for _ in Polls(timeout, 0.2):
         for node in cluster.nodes:
             if not cluster.is_process_running(node):
                 raise SetupError(f"a process of {node} exited\n{format_log_tail(cluster, node)}")
@@ -455,9 +454,8 @@ async def _retry_setup_step(cluster: Cluster, step: Callable[[], Awaitable[Any]]
         except _FAILURES as error:
             if "PyMongo requires" in str(error):
                 raise SetupError(f"the cluster did not form: {error}") from error
-            if loop.time() > deadline:
-                raise SetupError(f"the cluster did not form: {str(error) or 'timeout'}{remedy}") from error
-        await asyncio.sleep(0.2)
+            why = str(error) or "timeout"
+    raise SetupError(f"the cluster did not form: {why}{remedy}")
 
 
 async def _fetch_member_statuses(

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import json
 import re
-import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from functools import cache
@@ -21,6 +20,7 @@ from pymongo.read_concern import ReadConcern
 from pymongo.write_concern import WriteConcern
 
 from splitbrain.harness.systems.clients import ErrorCode, Indeterminate, Refused
+from splitbrain.harness.waiting import Polls
 
 DATABASE, COLLECTION = "splitbrain", "kv"
 COMMIT_SECONDS = 5.0
@@ -97,20 +97,18 @@ class MongoKV:
 
         This follows "Transaction Error Handling" in MongoDB's documentation.
         """
-        deadline = time.monotonic() + COMMIT_SECONDS
-        while True:
+        for _ in Polls(COMMIT_SECONDS, 0.05):
             try:
                 self._session.commit_transaction()
                 return
             except PyMongoError as error:
-                if error.has_error_label("UnknownTransactionCommitResult"):
-                    if time.monotonic() < deadline:
-                        time.sleep(0.05)
-                        continue
+                last = error
+            if not last.has_error_label("UnknownTransactionCommitResult"):
                 # The driver runs the whole transaction again after this label, so it must have aborted.
-                elif error.has_error_label("TransientTransactionError"):
-                    raise _build_refusal(error) from error
-                raise Indeterminate(_describe_error(error)) from error
+                if last.has_error_label("TransientTransactionError"):
+                    raise _build_refusal(last) from last
+                break
+        raise Indeterminate(_describe_error(last)) from last
 
     def rollback(self) -> None:
         if self._session.in_transaction:

@@ -9,9 +9,7 @@ With one node, it is a standalone server, which has no `cluster.` options, and o
 
 from __future__ import annotations
 
-import asyncio
 import re
-import time
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
@@ -29,7 +27,9 @@ from splitbrain.harness.systems.promises import add_scheduling_margin
 from splitbrain.harness.systems.support.queries import use_client
 from splitbrain.harness.systems.support.settings import require_fresh_reads_of_lone_server
 from splitbrain.harness.systems.unsettled import Unsettled, find_unsettled_node
+from splitbrain.harness.waiting import Polls
 from splitbrain.harness.worlds import Cluster, SetupError
+from splitbrain.harness.worlds.fast_loop import convert_real_to_loop_seconds
 
 if TYPE_CHECKING:
     from splitbrain.harness.history import VersionedValue
@@ -167,17 +167,15 @@ class Nats(System):
         not know its peers' capacity yet. Raises SetupError if they keep failing.
         """
         timeout, remedy = limits.adjust_if_setting_up(_CREATION_SECONDS)
-        deadline = time.monotonic() + timeout
         async with use_client(await self.open_key_value_client(cluster, options, options.nodes[0])) as client:
-            while True:
+            async for _ in Polls(convert_real_to_loop_seconds(timeout), 0.2):
                 try:
                     return await client.create_streams(
                         nats_settings.get_replica_count(options), options.reads == "stale", log
                     )
                 except (Refused, Indeterminate) as error:
-                    if time.monotonic() > deadline:
-                        raise SetupError(f"there is no stream: {error}{remedy}") from error
-                await asyncio.sleep(0.2)
+                    why = str(error)
+        raise SetupError(f"there is no stream: {why}{remedy}")
 
     async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool | Unsettled:
         """Return whether each server has caught up with all of its streams."""

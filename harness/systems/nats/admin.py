@@ -15,8 +15,8 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
-from contextlib import asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Iterable, Mapping
+from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from typing import Any
 
@@ -29,6 +29,7 @@ from splitbrain.harness.systems.nats.objects import PREFIXES, RECONFIGURED
 from splitbrain.harness.systems.nats.settings import MONITOR_PORT, get_replica_count
 from splitbrain.harness.systems.support.http import request_once
 from splitbrain.harness.systems.support.queries import query_nodes, use_client
+from splitbrain.harness.waiting import require
 from splitbrain.harness.worlds import Cluster
 
 MOVES = ("peer-removal", "scaling")
@@ -45,6 +46,7 @@ _RELOAD_REQUEST_VERSION = 2, 10
 _NAME_FILE = "server_name"
 _GENERATION = "~"
 """Separates the node's name from the number of its replacements in a server's name."""
+_POLL_SECONDS = 0.1
 _FAILURES = (Refused, Indeterminate, OSError)
 
 
@@ -186,7 +188,7 @@ class NatsAdmin:
         result = await self.cluster.run(node, ["sh", "-c", script, pattern])
         if result.returncode:
             raise Refused(result.stderr.decode(errors="replace").strip() or "the server is not running")
-        await _retry_until_true(has_reloaded, _RELOAD_SECONDS)
+        await require(has_reloaded, _RELOAD_SECONDS, _POLL_SECONDS, ignoring=_FAILURES)
 
     async def transfer_leadership_to(self, node: str) -> bool:
         """Try to make the node the leader of the workload's stream, and return whether that succeeded.
@@ -203,7 +205,7 @@ class NatsAdmin:
                     await client.request(f"$JS.API.STREAM.LEADER.STEPDOWN.{leading.stream}")
             return node not in leading.followers
 
-        await _retry_until_true(try_elect_node, _HAND_OVER_SECONDS)
+        await require(try_elect_node, _HAND_OVER_SECONDS, _POLL_SECONDS, ignoring=_FAILURES)
         return await self.find_leader() == node
 
     async def _relocate_replica(self, node: str) -> None:
@@ -282,7 +284,7 @@ class NatsAdmin:
             peers = {leading.leader, *leading.followers}
             return len(peers) == count and without not in peers and all(leading.followers.values())
 
-        await _retry_until_true(has_expected_peers, _MOVE_SECONDS)
+        await require(has_expected_peers, _MOVE_SECONDS, _POLL_SECONDS, ignoring=_FAILURES)
 
     async def remove_server(self, node: str) -> None:
         """Remove the stopped node's server from the cluster, empty its disk, and give it a new name."""
@@ -302,7 +304,7 @@ class NatsAdmin:
         async def try_remove_server_via_any_peer() -> bool:
             return True in await asyncio.gather(*map(try_remove_server_via, others), return_exceptions=True)
 
-        await _retry_until_true(try_remove_server_via_any_peer, _REMOVAL_SECONDS)
+        await require(try_remove_server_via_any_peer, _REMOVAL_SECONDS, _POLL_SECONDS, ignoring=_FAILURES)
         await self.cluster.wipe(node)
         generation = int(name.partition(_GENERATION)[2] or 0) + 1
         await self.cluster.write(node, _NAME_FILE, f"{node}{_GENERATION}{generation}".encode())
@@ -312,16 +314,6 @@ class NatsAdmin:
         client = await self.cluster.create_client_in_network(connect, self.cluster.address(node), 0, is_admin)
         async with use_client(client):
             yield client
-
-
-async def _retry_until_true(attempt: Callable[[], Awaitable[bool]], seconds: float) -> None:
-    """Call `attempt` until it returns True, ignoring failed requests. Raises TimeoutError after `seconds`."""
-    async with asyncio.timeout(seconds):
-        while True:
-            with suppress(*_FAILURES):
-                if await attempt():
-                    return
-            await asyncio.sleep(0.1)
 
 
 def _convert_server_name_to_node(server: str) -> str:

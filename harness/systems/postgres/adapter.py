@@ -37,6 +37,7 @@ from splitbrain.harness.systems.support.settings import (
     list_options_before_and_after_upgrade,
 )
 from splitbrain.harness.systems.unsettled import Unsettled, find_unsettled_node
+from splitbrain.harness.waiting import Polls
 from splitbrain.harness.worlds import Cluster, SetupError
 
 ISOLATION = "PostgreSQL documentation, 13.2 Transaction Isolation"
@@ -232,20 +233,19 @@ async def prepare_existing_primary(
 
     `is_asynchronous` says whether the promises allow for `synchronous_commit=off`.
     """
-    deadline = asyncio.get_running_loop().time() + timeout
-    while True:
+    login = f"cannot log in to {primary} with POSTGRES_PASSWORD or PATRONI_SUPERUSER_PASSWORD"
+    async for _ in Polls(timeout, 0.2):
         try:
             [(is_standby, commit)] = await run_query(
                 cluster, primary, "SELECT pg_is_in_recovery(), current_setting('synchronous_commit')"
             )
             break
         except (Refused, Indeterminate, TimeoutError) as error:
-            if "password" in str(error) or asyncio.get_running_loop().time() > deadline:
-                why = " ".join(str(error).split()) or "it does not answer"
-                raise SetupError(
-                    f"cannot log in to {primary} with POSTGRES_PASSWORD or PATRONI_SUPERUSER_PASSWORD: {why}"
-                ) from error
-            await asyncio.sleep(0.2)
+            why = " ".join(str(error).split()) or "it does not answer"
+            if "password" in why:
+                raise SetupError(f"{login}: {why}") from error
+    else:
+        raise SetupError(f"{login}: {why}")
     if is_standby:
         raise SetupError(f"{primary} is a standby: name the primary first")
     if commit == "off" and not is_asynchronous:

@@ -41,6 +41,7 @@ from splitbrain.harness.systems.redis_cluster.topology import (
 from splitbrain.harness.systems.support.keys import KeyPrefixClient
 from splitbrain.harness.systems.support.settings import collect_setting_values
 from splitbrain.harness.systems.unsettled import NO_RESPONSE, Unsettled, find_unsettled_node
+from splitbrain.harness.waiting import Polls
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.harness.worlds.endpoints import USUAL, Endpoints, get_endpoints
 
@@ -289,10 +290,9 @@ class RedisCluster(Redis):
         succeeded."""
         if (await send_command(cluster, node, "ROLE"))[0] != "master":
             await send_command(cluster, node, "CLUSTER", "FAILOVER")
-        for _ in range(int(_FAILOVER_SECONDS / _POLL_SECONDS)):
+        async for _ in Polls(_FAILOVER_SECONDS, _POLL_SECONDS):
             if (await send_command(cluster, node, "ROLE"))[0] == "master":
                 return True
-            await asyncio.sleep(_POLL_SECONDS)
         return False
 
     def _is_shard_master(self, cluster: Cluster, view: ClusterView, node: str) -> bool:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import statistics
 
+from splitbrain.harness.waiting import Polls
 from splitbrain.harness.worlds import InjectionError, Link, Shape
 from splitbrain.harness.worlds.cluster import PacketCountingCluster
 from splitbrain.harness.worlds.conformance import suite
@@ -169,9 +170,10 @@ async def _await_round_trip_time(
     `name` identifies a connection that node n1 has opened with `ProbeClient.try_connect_nodes`. The
     measurement is repeated until a timeout, because a single one could be too slow on a busy machine.
     """
-    deadline = asyncio.get_running_loop().time() + suite.PATIENCE_SECONDS
-    while abs((took := await _measure_round_trip_ms(probes, name)) - expected_ms) > tolerance_ms:
-        assert asyncio.get_running_loop().time() < deadline, f"{took:.3f} ms, not {expected_ms:.3f} ms"
+    async for _ in Polls(suite.PATIENCE_SECONDS, 0):
+        if abs((took := await _measure_round_trip_ms(probes, name)) - expected_ms) <= tolerance_ms:
+            return
+    raise AssertionError(f"{took:.3f} ms, not {expected_ms:.3f} ms")
 
 
 async def _measure_round_trip_ms(probes: ProbeClient, name: str) -> float:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
+from splitbrain.harness.waiting import Polls
 from splitbrain.harness.worlds import (
     CAPABILITIES,
     NO_LIMITS,
@@ -329,9 +330,10 @@ async def _count_forks(probes: ProbeClient) -> int:
 
 
 async def _await_more_forks(probes: ProbeClient, forks: int) -> None:
-    deadline = asyncio.get_running_loop().time() + suite.PATIENCE_SECONDS
-    while await _count_forks(probes) <= forks:
-        assert asyncio.get_running_loop().time() < deadline, "the runaway process has stopped forking"
+    async for _ in Polls(suite.PATIENCE_SECONDS, 0):
+        if await _count_forks(probes) > forks:
+            return
+    raise AssertionError("the runaway process has stopped forking")
 
 
 @check("kill")

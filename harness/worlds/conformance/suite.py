@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from splitbrain.harness.waiting import Polls, wait_until
 from splitbrain.harness.worlds import Cluster, Link, World
 
 NODES = ("n1", "n2", "n3")
@@ -309,11 +310,7 @@ class ProbeClient:
         timeout.
         """
         address = self.cluster.address(other)
-        deadline = asyncio.get_running_loop().time() + PATIENCE_SECONDS
-        while not await self.ask(node, "dial", name, address):
-            if asyncio.get_running_loop().time() > deadline:
-                return False
-        return True
+        return await wait_until(lambda: self.ask(node, "dial", name, address), PATIENCE_SECONDS, 0)
 
     @asynccontextmanager
     async def open_connection(
@@ -365,12 +362,9 @@ class ProbeClient:
             received = dict(zip(nodes, counts, strict=True))
             return {(a, b) for a in nodes for b in nodes if received[b].get(tag + a)}
 
-        deadline = asyncio.get_running_loop().time() + PATIENCE_SECONDS
-        while (
-            not await find_links_that_delivered_datagrams() >= set(at_least)
-            and asyncio.get_running_loop().time() < deadline
-        ):
-            pass
+        async for _ in Polls(PATIENCE_SECONDS, 0):
+            if await find_links_that_delivered_datagrams() >= set(at_least):
+                break
         await asyncio.sleep(SILENCE_SECONDS)
         return await find_links_that_delivered_datagrams()
 

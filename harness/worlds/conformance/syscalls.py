@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any
 
+from splitbrain.harness.waiting import require
 from splitbrain.harness.worlds import Skew, SyscallFaultCluster
 from splitbrain.harness.worlds.conformance import suite
 from splitbrain.harness.worlds.conformance.suite import DAEMON_PORT, ProbeClient, check, send_probe_request
@@ -58,7 +59,7 @@ async def a_kill_at_the_third_write_keeps_two_and_reaches_daemons(probes: ProbeC
     await probes.ask("n1", "append", "1")
     await probes.ask("n1", "append", "2", port=DAEMON_PORT)
     async with _send_request_in_background(probes, "append", "3"):
-        await _await_condition(lambda: probes.is_refusing_connections("n1", DAEMON_PORT))
+        await require(lambda: probes.is_refusing_connections("n1", DAEMON_PORT), suite.PATIENCE_SECONDS, 0.01)
     await _get_cluster(probes).disarm_syscall_fault("n1")
     assert [(record.node, record.expected) for record in probes.cluster.exits] == [("n1", True)]
     await probes.start("n1")
@@ -162,7 +163,7 @@ async def _start_blocked_append(
         return await cluster.count_file_calls("n1") != before
 
     async with _send_request_in_background(probes, "append", "held") as response:
-        await _await_condition(is_held)
+        await require(is_held, suite.PATIENCE_SECONDS, 0.01)
         yield response
 
 
@@ -178,11 +179,3 @@ async def _send_request_in_background(
         finally:
             response.cancel()
             await asyncio.gather(response, return_exceptions=True)
-
-
-async def _await_condition(condition: Callable[[], Awaitable[bool]]) -> None:
-    async with asyncio.timeout(suite.PATIENCE_SECONDS):
-        while True:
-            if await condition():
-                return
-            await asyncio.sleep(0.01)

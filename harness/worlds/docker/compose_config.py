@@ -9,11 +9,11 @@ from __future__ import annotations
 import os
 import subprocess
 import tempfile
-import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from splitbrain.harness.waiting import Polls
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.docker import compose_secrets
 from splitbrain.harness.worlds.guarded import start_guarded
@@ -53,8 +53,7 @@ def run_with_limits(
 
 
 def _wait_within_limits(file: str, compose: subprocess.Popen[bytes]) -> None:
-    deadline = time.monotonic() + _SECONDS_MAX
-    while time.monotonic() < deadline:
+    for _ in Polls(_SECONDS_MAX, 0):
         with suppress(subprocess.TimeoutExpired):
             compose.wait(_POLL_SECONDS)
             return

@@ -6,7 +6,6 @@ A request is repeated if the server throttles it or refuses its credentials, and
 
 from __future__ import annotations
 
-import asyncio
 import json
 import socket
 import sys
@@ -65,16 +64,6 @@ def call_in_background(function: Callable[[], Any]) -> Future[Any]:
 
     threading.Thread(target=call, daemon=True).start()
     return result
-
-
-async def poll(condition: Callable[[], object], seconds: float, interval: float = 0.02) -> bool:
-    """Wait up to `seconds` for a condition on the watched objects, and return whether it holds."""
-    deadline = asyncio.get_running_loop().time() + seconds
-    while not condition():
-        if asyncio.get_running_loop().time() > deadline:
-            return False
-        await asyncio.sleep(interval)
-    return True
 
 
 class Api:

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any, NoReturn
 
 from splitbrain.harness import limits
+from splitbrain.harness.waiting import Polls
 from splitbrain.harness.worlds import BaseCluster, CommandResult, Exit, Link, SetupError, Shape
 from splitbrain.harness.worlds.endpoints import USUAL
 from splitbrain.harness.worlds.errors import InjectionError
@@ -135,17 +136,16 @@ class PodCluster(RealCluster, BaseCluster):
         """Wait until `explain`, which is called so many seconds apart, returns "". Raises SetupError."""
         clock = asyncio.get_running_loop().time
         timeout = limits.get_setup_timeout(helper.START_SECONDS)
-        began = told = clock()
-        while reason := await explain():
-            if clock() - began > timeout:
-                raise SetupError(
-                    f"after {timeout:g} s, {reason} (logs and events: {self._directory}); "
-                    f"{limits.SETUP_REMEDY}"
-                )
+        told = clock()
+        async for _ in Polls(timeout, seconds):
+            if not (reason := await explain()):
+                return
             if clock() - told > _PROGRESS_SECONDS:
                 told = clock()
                 self.tell(reason)
-            await asyncio.sleep(seconds)
+        raise SetupError(
+            f"after {timeout:g} s, {reason} (logs and events: {self._directory}); {limits.SETUP_REMEDY}"
+        )
 
     def _explain_not_ready(self, excused_restarts: float) -> str:
         """Return why the first replica is not ready, or "". Raises SetupError if one never will be."""
@@ -370,10 +370,9 @@ class PodCluster(RealCluster, BaseCluster):
         port = self.endpoints.get_port(usual_port)
         with suppress(TimeoutError):
             async with asyncio.timeout(timeout):
-                while True:
+                async for _ in Polls(timeout, _POLL_SECONDS):
                     with suppress(OSError), await self._dial(None, self.address(node), port):
                         return None
-                    await asyncio.sleep(_POLL_SECONDS)
         return f"{node} does not listen on port {port} at its pod's address"
 
     def enable_assertions(self) -> None:

@@ -31,9 +31,10 @@ from typing import Any
 
 from splitbrain import ROOT
 from splitbrain.harness import limits
+from splitbrain.harness.waiting import Polls, wait_until
 from splitbrain.harness.worlds import InjectionError, SetupError
 from splitbrain.harness.worlds.kubernetes import pods
-from splitbrain.harness.worlds.kubernetes.api import Api, ApiError, ExecStream, poll
+from splitbrain.harness.worlds.kubernetes.api import Api, ApiError, ExecStream
 from splitbrain.harness.worlds.kubernetes.session import HEARTBEAT_SECONDS, LEASE_SECONDS, Session
 from splitbrain.harness.worlds.kubernetes.tunnel import Tunnel, TunnelledConnection
 from splitbrain.harness.worlds.real import bundle
@@ -98,7 +99,7 @@ async def start_agent(
     pods.check_pod_is_confined(get_pod()["spec"])
     await add_helper(api, get_pod(), describe_helper(name, image))
     timeout = limits.get_setup_timeout(START_SECONDS)
-    if not await poll(lambda: _is_running(get_pod(), name), timeout):
+    if not await wait_until(lambda: _is_running(get_pod(), name), timeout):
         raise SetupError(f"pod {pod_name} got no helper within {timeout:g} s; {limits.SETUP_REMEDY}")
     execute = partial(api.execute, pod_name, name, stdin=True)
     stream = await asyncio.to_thread(execute, build_agent_command())
@@ -119,8 +120,7 @@ async def continue_processes(api: Api, pod: Any, name: str, image: str) -> None:
     """Send SIGCONT to all processes of the pod from a new helper. Raises SetupError."""
     await add_helper(api, pod, describe_helper(name, image, "kill -CONT -1"))
     fields = f"metadata.name={pod['metadata']['name']}"
-    for _ in range(_RESCUE_SECONDS):
-        await asyncio.sleep(1)
+    async for _ in Polls(_RESCUE_SECONDS, 1):
         for found in (await asyncio.to_thread(api.request, "GET", "pods", fieldSelector=fields))["items"]:
             state = pods.get_statuses(found, "ephemeralContainer").get(name, {}).get("state", {})
             if state.get("terminated", {}).get("exitCode") == 0:

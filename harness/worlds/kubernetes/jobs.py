@@ -11,9 +11,9 @@ from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 from typing import Any
 
+from splitbrain.harness.waiting import wait_until
 from splitbrain.harness.worlds import InjectionError, SetupError
 from splitbrain.harness.worlds.kubernetes import helper, pods
-from splitbrain.harness.worlds.kubernetes.api import poll
 from splitbrain.harness.worlds.kubernetes.logs import LogCopier
 from splitbrain.harness.worlds.kubernetes.replica import RunContext
 
@@ -98,7 +98,7 @@ class JobPod:
             self._agent = agent
             await self._close_network()
             await agent.request({"op": "open gate"})
-            await poll(lambda: self._has_ended, math.inf)
+            await wait_until(lambda: self._has_ended, math.inf)
         finally:
             self._agent = None
             await agent.close()
@@ -133,7 +133,7 @@ class Jobs:
             for attempt in self._list_attempts(name):
                 attempt.check()
             return False
-        await poll(lambda: self._has_logs(name), _LOG_SECONDS)
+        await wait_until(lambda: self._has_logs(name), _LOG_SECONDS)
         if "Failed" in found:
             raise SetupError(f"the Job {name} has failed: {self._explain_failure(name, found['Failed'])}")
         return True

@@ -6,11 +6,11 @@ A pod of manifests that has such a limit gets 64 MiB more. The use of a running 
 
 from __future__ import annotations
 
-import time
 from contextlib import suppress
 from decimal import Decimal
 from typing import Any
 
+from splitbrain.harness.waiting import Polls
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.kubernetes import pods
 from splitbrain.harness.worlds.kubernetes.api import Api, ApiError
@@ -80,18 +80,17 @@ def check_room_for_helper(api: Api, pod: Any, *, is_shared: bool = False) -> str
 def _fetch_use_from_kubelet(api: Api, pod: Any) -> int | None:
     """Return the pod's working set, from the next sample if one comes in time."""
     path, first = f"/api/v1/nodes/{pod['spec'].get('nodeName')}/proxy/stats/summary", None
-    deadline = time.monotonic() + _SAMPLE_SECONDS
     with suppress(ApiError, LookupError):
-        while True:
+        for _ in Polls(_SAMPLE_SECONDS, 1):
             listed = api.request("GET", path, only_cpu_and_memory="true")["pods"]
             sample = {one["podRef"]["uid"]: one for one in listed}.get(pod["metadata"]["uid"], {}).get(
                 "memory"
             )
             stamp = sample["time"] if sample else ""  # a new pod has no sample yet
             first = stamp if first is None else first
-            if stamp != first or time.monotonic() > deadline:
-                return int((sample or {})["workingSetBytes"])
-            time.sleep(1)
+            if stamp != first:
+                break
+        return int((sample or {})["workingSetBytes"])
     return None
 
 

@@ -8,10 +8,11 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
-import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
+
+from splitbrain.harness.waiting import Polls
 
 _POLL_SECONDS = 0.005
 _SIGNAL_SECONDS = 10.0
@@ -35,18 +36,15 @@ class PodProcesses:
         """Stop all processes, and each new one until `release`. Raises OSError."""
         _HELD.touch()
         self._holding = self._holding or asyncio.create_task(self._stop_new_processes())
-        deadline = time.monotonic() + _SIGNAL_SECONDS
-        while self._stop_running_processes():
-            _sleep_or_time_out(deadline, "stopped")
+        _await_state("stopped", lambda: not self._stop_running_processes())
 
     def kill(self) -> None:
         """Kill all processes, and hold their successors. Raises OSError."""
         self.hold()  # so that none sees another one die
-        deadline, victims = time.monotonic() + _SIGNAL_SECONDS, set(self._list())
+        victims = set(self._list())
         for pid in victims:
             _send_signal(pid, signal.SIGKILL)
-        while victims.intersection(self._list()):
-            _sleep_or_time_out(deadline, "dead")
+        _await_state("dead", lambda: victims.isdisjoint(self._list()))
 
     def release(self) -> None:
         if self._holding is not None:
@@ -123,7 +121,6 @@ def _send_signal(pid: str, number: signal.Signals) -> None:
         os.kill(int(pid), number)
 
 
-def _sleep_or_time_out(deadline: float, state: str) -> None:
-    if time.monotonic() > deadline:
+def _await_state(state: str, is_reached: Callable[[], bool]) -> None:
+    if not any(is_reached() for _ in Polls(_SIGNAL_SECONDS, _POLL_SECONDS / 5)):
         raise OSError(f"the pod's processes are not {state} after {_SIGNAL_SECONDS:g} s")
-    time.sleep(_POLL_SECONDS / 5)

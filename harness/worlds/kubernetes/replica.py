@@ -17,9 +17,10 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any
 
+from splitbrain.harness.waiting import wait_until
 from splitbrain.harness.worlds import Exit, InjectionError, SetupError
 from splitbrain.harness.worlds.kubernetes import helper, memory, pods
-from splitbrain.harness.worlds.kubernetes.api import Api, poll
+from splitbrain.harness.worlds.kubernetes.api import Api
 from splitbrain.harness.worlds.kubernetes.logs import LogCopier
 from splitbrain.harness.worlds.signals import LinuxSignal
 
@@ -287,7 +288,7 @@ class Replica:
             raise InjectionError(f"{self.name}: {NO_SIGNALS}")
 
     async def _await(self, condition: Callable[[], bool], seconds: float, otherwise: str) -> None:
-        await poll(lambda: condition() or self.failure is not None, seconds, _POLL_SECONDS)
+        await wait_until(lambda: condition() or self.failure is not None, seconds, _POLL_SECONDS)
         if not condition():
             raise SetupError(self.failure or f"{self.name} {otherwise} within {seconds:g} s")
 

@@ -13,9 +13,10 @@ from http import HTTPStatus
 from typing import Any
 
 from splitbrain import ROOT
+from splitbrain.harness.waiting import wait_until
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.kubernetes import helper, memory, permissions, pods
-from splitbrain.harness.worlds.kubernetes.api import Api, ApiError, call_in_background, poll
+from splitbrain.harness.worlds.kubernetes.api import Api, ApiError, call_in_background
 from splitbrain.harness.worlds.kubernetes.cluster import PodCluster
 from splitbrain.harness.worlds.kubernetes.jobs import JobPod, Jobs
 from splitbrain.harness.worlds.kubernetes.manifests import (
@@ -62,7 +63,7 @@ class ManifestCluster(PodCluster):
         for one in self._objects:
             name, previous, stage = one["metadata"]["name"], stage, self._manifests.get_stage(one)
             if previous < stage == Stage.POST_INSTALL:
-                await poll(lambda: not self._explain_not_ready(math.inf), _HOOK_SECONDS)
+                await wait_until(lambda: not self._explain_not_ready(math.inf), _HOOK_SECONDS)
             if is_job := one["kind"] == "Job":
                 self._jobs.expect(name)
             await run_on_thread(self._create, one)

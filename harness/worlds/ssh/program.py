@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any, NoReturn, TypeVar
 
 from splitbrain.harness import limits
+from splitbrain.harness.waiting import Polls
 from splitbrain.harness.worlds.ssh import boot, watchdog
 from splitbrain.harness.worlds.ssh.connection import (
     CONNECT_SECONDS,
@@ -107,10 +108,11 @@ class RemoteProgram:
         Any output of a login shell before it is skipped.
         """
         mark = boot.MARK.encode()
-        deadline = time.monotonic() + self._timeout
-        while not (line := self._read_line()).startswith(mark):
-            if time.monotonic() > deadline:
-                self._raise_timeout()
+        for _ in Polls(self._timeout, 0):
+            if (line := self._read_line()).startswith(mark):
+                break
+        else:
+            self._raise_timeout()
         return json.loads(line.removeprefix(mark))
 
     def _read_line(self) -> bytes:
@@ -228,14 +230,12 @@ def retry_on_connection_loss(remote: SshConnection, attempt: Callable[[], _Resul
 
     Raises SetupError after `watchdog.GONE_SECONDS`, since by then the host has ended the run.
     """
-    deadline = time.monotonic() + limits.scale_silence_timeout(watchdog.GONE_SECONDS)
-    while True:
+    for _ in Polls(limits.scale_silence_timeout(watchdog.GONE_SECONDS), _AGAIN_SECONDS):
         try:
             return attempt()
         except ConnectionLost as error:
-            if time.monotonic() > deadline:
-                remote.raise_setup_error(str(error))
-        time.sleep(_AGAIN_SECONDS)
+            why = str(error)
+    return remote.raise_setup_error(why)
 
 
 def _build_bootstrap_command(host: Host) -> str:
