@@ -37,9 +37,9 @@ from splitbrain.harness.crash_images.points import TORN
 from splitbrain.harness.crash_images.quick import SIGNS
 from splitbrain.harness.crash_images.second_crashes import AGAIN
 from splitbrain.harness.faults.kinds import MAINTENANCE
+from splitbrain.harness.file_patterns import classify_file
 from splitbrain.harness.store import StoreError, night, places
 from splitbrain.harness.workers import processes
-from splitbrain.harness.worlds.file_calls import classify_file
 
 _SAMPLE_SECONDS = 2.0
 _FILE_PLACES = ("call", "kill", "power")

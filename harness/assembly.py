@@ -27,7 +27,6 @@ from splitbrain.harness.faults.plan_text import format_plan
 from splitbrain.harness.faults.survival import find_unknown_kind_error
 from splitbrain.harness.store import (
     ADAPTER,
-    FORMAT,
     WORKLOAD,
     AdapterAndWorldPropertiesRecord,
     TestRecord,
@@ -44,9 +43,6 @@ from splitbrain.harness.systems.losable_nodes import find_unknown_entry_error
 from splitbrain.harness.systems.options import Roles
 from splitbrain.harness.workload_profile import get_profile
 from splitbrain.harness.worlds.catalogue import get_world_traits
-
-_FIRST_FORMAT_WITH_EVIDENCE = 3
-_FIRST_FORMAT_WITH_CONVERGENCE = 4
 
 if TYPE_CHECKING:
     from splitbrain.harness.store.spec import Spec
@@ -317,8 +313,7 @@ def build_test_for_recheck(record: TestRecord, *, untrusted: bool = False) -> Te
 
     judging = record.judging
     assert judging is not None
-    collects_evidence = record.format >= _FIRST_FORMAT_WITH_EVIDENCE
-    is_replay = not judging.final or (collects_evidence and not judging.evidence)
+    is_replay = not judging.final or (judging.collects_evidence and not judging.evidence)
     if untrusted or record.workload in workloads.get_workload_class_paths():
         system, chosen, _ = _build_stub_adapter_and_workload(record)
     else:
@@ -344,8 +339,8 @@ def build_test_for_recheck(record: TestRecord, *, untrusted: bool = False) -> Te
         operation_timeout=record.operation_timeout,
         seed=record.seed,
         script=Script(None, None, final=judging.final) if is_replay else None,
-        collects_evidence=collects_evidence,
-        judges_convergence=record.format >= _FIRST_FORMAT_WITH_CONVERGENCE,
+        collects_evidence=judging.collects_evidence,
+        judges_convergence=judging.judges_convergence,
     )
 
 
@@ -463,7 +458,6 @@ def add_metadata_to_record(record: TestRecord, test: Test, world: World) -> Test
     profile = get_profile(test.workload)
     return msgspec.structs.replace(
         record,
-        format=FORMAT,
         roles=test.options.roles,
         promise=str(test.promise or "nothing is promised"),
         marks=[
@@ -646,7 +640,7 @@ def _add_common_checkers(test: Test, workload_checkers: Sequence[Checker]) -> li
         [*list_requirements(test), NoForeignValues()],
         test.system.get_max_recovery_seconds(test.options),
         time_limit_min=compute_min_time_limit(test.workload.long_fault_seconds(test.system, test.options)),
-        is_advisory=test.keeps_earlier_pass or not test.collects_evidence,
+        is_advisory=not test.collects_evidence,
         is_required=test.requires_evidence,
         recovery_origin=declared.get_bound_origins(test.system).get("recovery", ""),
         recovery_limit_seconds=declared.get_recovery_limit_seconds(test.system) or 0.0,
@@ -669,7 +663,7 @@ def _build_service_checker(test: Test) -> Checker:
         recovery_limit_seconds=declared.get_recovery_limit_seconds(test.system) or 0.0,
         time_limit=test.min_main_seconds,
         client_restart_seconds=test.min_main_seconds + PATIENCE_SECONDS if test.options.client else None,
-        is_advisory=test.keeps_earlier_pass or not test.collects_evidence,
+        is_advisory=not test.collects_evidence,
         is_required=test.requires_evidence,
     )
 

@@ -596,8 +596,8 @@ class Test:
     """The crash image that the run continues."""
     cluster_observer: ClusterObserver | None = None
     """The recorder of one run for its crash images."""
-    keeps_earlier_pass: bool = False
-    """True for a stored run whose evidence was enough for its release. What it lacks today is only noted."""
+    expected_symptom: str = field(default="", kw_only=True)
+    """The failure that a script or a crash image is to repeat."""
     is_simulated: bool = False
     """Whether the run takes place in the simulator."""
 

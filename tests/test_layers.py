@@ -35,7 +35,7 @@ LAYERS = {
         faults
         generator worlds
         __init__.py history
-        log_errors old_messages.py workers workload_profile.py
+        log_errors file_patterns.py workers workload_profile.py
         secrecy text_files.py
         durations.py errors.py kernels limits.py remedies.py terminal.py verdict.py waiting.py /impl
     """,

@@ -9,8 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from splitbrain.harness.errors import ErrorCode
-from splitbrain.harness.old_messages import derive_error_code
 from splitbrain.harness.verdict import EXCUSED_BY, Evidence
 
 NEEDS_RUNNING_NODES = ("crash", "crowded")
@@ -32,8 +30,3 @@ def build_lateness_excuse_details(
     """
     is_only_late = bool(evidence) and all(one.kind in timed_kinds for one in evidence)
     return {EXCUSED_BY: list(problems)} if is_only_late else {}
-
-
-def is_connection_error(error: object) -> bool:
-    """Return whether an old error message means a failed connection. `Op.error_code` replaces this."""
-    return derive_error_code(str(error)) == ErrorCode.NO_CONNECTION

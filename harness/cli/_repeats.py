@@ -28,9 +28,9 @@ from splitbrain.harness.report.story import read_terminal_lines
 from splitbrain.harness.scenarios.replay import replay
 from splitbrain.harness.scenarios.scenario import Scenario
 from splitbrain.harness.store import paths, repeats
-from splitbrain.harness.store.former_names import list_matching_keys, translate_name
 from splitbrain.harness.store.repeats import Repeats
 from splitbrain.harness.store.signatures import shows_symptom
+from splitbrain.harness.store.upgrade.failure_names import list_matching_keys, translate_name
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
 _STORY_LINES = 7

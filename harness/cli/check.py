@@ -8,9 +8,8 @@ import sys
 import tempfile
 from collections.abc import Collection
 from contextlib import AbstractContextManager, nullcontext
-from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from splitbrain.harness import limits
 from splitbrain.harness.cli import machine_output
@@ -30,7 +29,6 @@ if TYPE_CHECKING:
     from splitbrain.harness.test import Checker
 
 _DEFAULT_MODEL = "cas-register"
-_VERDICTS_OF_0_4_0_AND_0_5_0 = (3, 4)
 
 
 def add_check_command(commands: Any) -> None:
@@ -137,7 +135,7 @@ def _run_check(options: argparse.Namespace) -> int:
                     _allow_imports_near(history) if options.trust else nullcontext(),
                 ):
                     secrets = _load_secrets(history)
-                    results, advice = _run_checkers_on_path(history, options)
+                    results, advice, stored = _run_checkers_on_path(history, options)
                     results = secrets.hide_in(results)
             except _list_input_errors() as error:
                 broken = True
@@ -148,6 +146,8 @@ def _run_check(options: argparse.Namespace) -> int:
                 machine_output.add_results(options.document, history, results)
             headline, *details = _format_summary_lines(results)
             print_line(f"{history}: {results.outcome}: {headline}")
+            if stored is not None and stored.outcome != results.outcome:
+                details.insert(0, f"The stored verdict was {stored.outcome}: {secrets.hide(stored.summary)}")
             details += _format_service_lines(history, results)
             details += [*format_coverage_lines(results), *_format_response_lines(history, results)]
             notices = format_fallback_notices([read_fallback(history)])
@@ -225,12 +225,12 @@ def _validate_stored_run(path: Path) -> None:
 
     `path` is a run's directory or its history.jsonl. Other paths are not checked.
     """
-    from splitbrain.harness.store import StoreError, formats, paths, run_directory
+    from splitbrain.harness.store import StoreError, check_directory_formats, paths, run_directory
 
     directory = path.parent if path.name == "history.jsonl" else path
     if os.path.lexists(directory / "test.json"):
         paths.require_safe_directory_entries(directory)
-        formats.check_directory_formats(directory)
+        check_directory_formats(directory)
         if not (directory / "history.jsonl").exists():
             record = run_directory.read_test_record(directory)
             if why := run_directory.explain_absent_history(record):
@@ -339,11 +339,16 @@ def _suggest_model(history: History, model: str) -> str | None:
     )
 
 
-def _run_checkers_on_path(path: Path, options: argparse.Namespace) -> tuple[Results, str | None]:
-    """Check the run directory, history file or HTML report at `path`.
+class _Checked(NamedTuple):
+    results: Results
+    advice: str | None = None
+    """Another `--model`, if the chosen one does not suit the history."""
+    stored: Results | None = None
+    """The run's verdicts.json, if it was checked with its own checkers."""
 
-    Return the results, and advice on another `--model` if the chosen model does not suit the history.
-    """
+
+def _run_checkers_on_path(path: Path, options: argparse.Namespace) -> _Checked:
+    """Check the run directory, history file or HTML report at `path`."""
     if path.suffix.lower() not in (".html", ".htm") or path.is_dir():
         return _check_run_or_history(path, options)
     from splitbrain.harness.report import embedded_run
@@ -353,10 +358,8 @@ def _run_checkers_on_path(path: Path, options: argparse.Namespace) -> tuple[Resu
         return _check_run_or_history(Path(directory), options, untrusted=not options.trust)
 
 
-def _check_run_or_history(
-    path: Path, options: argparse.Namespace, *, untrusted: bool = False
-) -> tuple[Results, str | None]:
-    """Check a stored run or a history file. Return the results, and advice if the model did not fit.
+def _check_run_or_history(path: Path, options: argparse.Namespace, *, untrusted: bool = False) -> _Checked:
+    """Check a stored run or a history file.
 
     If `untrusted` is set, do not import any module that the run's test.json names.
     """
@@ -383,7 +386,7 @@ def _check_run_or_history(
 
             checker = AlwaysUnknownChecker("no operation has a value, so nothing was compared")
             advice = "record what was written and read, or name its field with --field=value=NAME"
-            return check_history_and_decide_outcome(history, [checker], []), advice
+            return _Checked(check_history_and_decide_outcome(history, [checker], []), advice)
         if results.outcome == "invalid" and options.model is None and not is_own_run:
             from splitbrain.harness.cli._advice import (
                 AlwaysUnknownChecker,
@@ -391,9 +394,10 @@ def _check_run_or_history(
             )
 
             if doubt := suggest_model_for_non_register_history(history):
-                return check_history_and_decide_outcome(
-                    history, [AlwaysUnknownChecker()], []
-                ), f"{doubt}, or --model={default} for a register"
+                advice = f"{doubt}, or --model={default} for a register"
+                return _Checked(
+                    check_history_and_decide_outcome(history, [AlwaysUnknownChecker()], []), advice
+                )
         if results.outcome == "invalid":
             from splitbrain.harness.cli._advice import explain_violation
 
@@ -401,14 +405,15 @@ def _check_run_or_history(
                 other = argparse.Namespace(**vars(options) | {"model": model})
                 return _build_checker(other).check(history).valid == "valid"
 
-            return results, explain_violation(history, options.model or default, results.verdicts[0], passes)
-        return results, _suggest_model(
-            history, options.model or default
-        ) if results.outcome == "unknown" else None
-    return _check_stored_run(path, history, untrusted=untrusted, own_code_only=not options.trust), None
+            return _Checked(
+                results, explain_violation(history, options.model or default, results.verdicts[0], passes)
+            )
+        is_unknown = results.outcome == "unknown"
+        return _Checked(results, _suggest_model(history, options.model or default) if is_unknown else None)
+    return _check_stored_run(path, history, untrusted=untrusted, own_code_only=not options.trust)
 
 
-def _check_stored_run(path: Path, history: History, *, untrusted: bool, own_code_only: bool) -> Results:
+def _check_stored_run(path: Path, history: History, *, untrusted: bool, own_code_only: bool) -> _Checked:
     """Check a run's history with the run's own checkers. Write verdicts.json if a kill prevented that."""
     from splitbrain.harness import store
     from splitbrain.harness.assembly import build_checkers
@@ -421,7 +426,9 @@ def _check_stored_run(path: Path, history: History, *, untrusted: bool, own_code
     from splitbrain.harness.run.speed import list_speed_problems
     from splitbrain.harness.store import file_locks
     from splitbrain.harness.store.unfinished import list_unfinished_problems
+    from splitbrain.harness.store.upgrade.runs import add_error_codes
 
+    history = add_error_codes(store.read_test_record(path), history)
     test = load_stored_test(path, untrusted=untrusted, own_code_only=own_code_only)
     checkers, safety_only = build_checkers(test), test.nemesis.safety_only
     faster = list_speed_problems(test.options.speed)
@@ -432,30 +439,15 @@ def _check_stored_run(path: Path, history: History, *, untrusted: bool, own_code
         results = check_history_and_decide_outcome(history, checkers, problems, safety_only)
         results = add_harms(results, history, test, path)
         if file_locks.is_held(path / store.LOCK):  # the run goes on, and will write its own results
-            return results
+            return _Checked(results)
         results = write_results_and_report(path, results)
         if index.exists(root := path.resolve().parents[1]):
             index.update_or_print_error(root, sys.stderr)
-        return results
+        return _Checked(results)
     problems = [*earlier.problems, *earlier.tolerated, *faster]
     results = check_history_and_decide_outcome(history, checkers, problems, safety_only)
-    if _lacks_only_newer_evidence(earlier, results):
-        checkers = build_checkers(replace(test, keeps_earlier_pass=True))
-        results = check_history_and_decide_outcome(history, checkers, problems, safety_only)
     copy_run_observations(earlier, results)
-    return add_harms(results, history, test, path)
-
-
-def _lacks_only_newer_evidence(earlier: Results, results: Results) -> bool:
-    """Return whether a pass of 0.4.0 or 0.5.0 lacks evidence, but shows no failure.
-
-    Those releases ended a recovery after a few successes, so their runs could not resolve today's doubts.
-    """
-    from splitbrain.harness.store import KEPT
-
-    was_pass = earlier.format in _VERDICTS_OF_0_4_0_AND_0_5_0 and earlier.outcome in KEPT
-    undecided = [one.checker for one in results.verdicts if one.valid == "unknown" and one.excuse is None]
-    return was_pass and results.outcome == "unknown" and not {"evidence", "service"}.isdisjoint(undecided)
+    return _Checked(add_harms(results, history, test, path), stored=earlier)
 
 
 # --- splitbrain export ---------------------------------------------------------------------------------

@@ -17,7 +17,7 @@ from splitbrain.harness.cli._output import (
     print_line,
 )
 from splitbrain.harness.cli.index import add_store_argument, require_directory
-from splitbrain.harness.store import EXIT_CODES, NewerFormat, formats, location
+from splitbrain.harness.store import EXIT_CODES, NewerFormat, check_store_formats, location
 from splitbrain.harness.worlds import CleanableWorld, ConfigurableWorld, SetupError
 
 _SIZE = re.compile(r"([0-9]{1,15}(?:\.[0-9]+)?) ?(?:([kmgt])(i?)b?|b)", re.IGNORECASE)
@@ -83,7 +83,7 @@ def _run_clean(options: argparse.Namespace) -> int:
         return 0
     require_directory(options.store)
     try:
-        formats.check_store_formats(options.store)
+        check_store_formats(options.store)
     except NewerFormat as error:
         raise CommandError(f"{error}; nothing was deleted", BROKEN_INPUT) from error
     return _clean_store(options)

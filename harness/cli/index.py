@@ -17,7 +17,7 @@ from splitbrain.harness.cli._output import (
 )
 from splitbrain.harness.cli._output import USAGE_ERROR as USAGE_ERROR
 from splitbrain.harness.cli._trust import add_trust_option
-from splitbrain.harness.store import StoreError, formats, location
+from splitbrain.harness.store import StoreError, check_store_formats, location
 from splitbrain.harness.store.errors import format_error_without_store_hint
 
 PORT = 8700
@@ -82,7 +82,7 @@ def _rebuild_index(options: argparse.Namespace) -> int:
             options.store.mkdir()
     require_directory(options.store)
     try:
-        formats.check_store_formats(options.store)
+        check_store_formats(options.store)
         print_line(str(index.update(options.store, again=True)))
     except StoreError as error:
         raise CommandError(format_error_without_store_hint(error), BROKEN_INPUT) from error
@@ -94,7 +94,7 @@ def _run_serve(options: argparse.Namespace) -> int:
 
     require_directory(options.store)
     try:
-        formats.check_store_formats(options.store)
+        check_store_formats(options.store)
         serving = create_server(options.store, options.port)
     except (OSError, OverflowError) as error:
         why = str(getattr(error, "strerror", None) or error).rstrip(".")
@@ -117,7 +117,7 @@ def _run_compare(options: argparse.Namespace) -> int:
     )
 
     try:
-        formats.check_store_formats(options.store)
+        check_store_formats(options.store)
         seen = nights.read_store(options.store)
         sides = [select_runs_to_compare(seen, name) for name in (options.before, options.after)]
     except UnknownRunSelection as error:

@@ -121,13 +121,13 @@ def add_results(document: Document, path: Path, results: Results) -> None:
 
     from splitbrain.harness.store.coverage import collect_findings
     from splitbrain.harness.store.fallback import read_fallback
-    from splitbrain.harness.store.former_names import get_symptom_name, map_symptom_names
     from splitbrain.harness.store.signatures import (
         list_allowed_keys,
         list_failure_signatures,
         list_keys,
         list_red_failures,
     )
+    from splitbrain.harness.store.upgrade.failure_names import get_symptom_name, map_symptom_names
 
     fields = msgspec.structs.asdict(results)
     del fields["format"]
@@ -244,7 +244,7 @@ def add_night(document: Document, record: NightRecord, root: Path) -> None:
     from splitbrain.harness.campaigns.index.remarks import list_findings
     from splitbrain.harness.judge.nights import judge_night
     from splitbrain.harness.options.stored import suggest_trust_flag
-    from splitbrain.harness.store.former_names import get_symptom_name
+    from splitbrain.harness.store.upgrade.failure_names import get_symptom_name
 
     document["index"] = str(root / "index.html")
     if record.hunt is not None:

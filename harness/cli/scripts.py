@@ -68,9 +68,13 @@ from splitbrain.harness.secrecy import note_secrets
 from splitbrain.harness.store import marking, night, ownership, paths, redaction
 from splitbrain.harness.store.failure_kinds import format_title
 from splitbrain.harness.store.failures import list_all_failures
-from splitbrain.harness.store.former_names import list_matching_keys, map_symptom_names, translate_name
 from splitbrain.harness.store.signatures import list_keys
 from splitbrain.harness.store.spec import BaseSpec
+from splitbrain.harness.store.upgrade.failure_names import (
+    list_matching_keys,
+    map_symptom_names,
+    translate_name,
+)
 from splitbrain.harness.trust import search_path
 from splitbrain.harness.verdict import LATE
 from splitbrain.harness.worlds.catalogue import get_world_traits
@@ -96,7 +100,7 @@ def find_script_search_input(path: Path) -> Path | None:
         return path if scenario.read(path).script is not None else None
     if not (directory / "test.json").exists():
         raise WrongOption(f"{path}: it has no test.json; name the directory of one run, such as store/latest")
-    store.formats.check_directory_formats(directory)
+    store.check_directory_formats(directory)
     return None if get_world_traits(store.read_test_record(directory).world).is_simulated else directory
 
 

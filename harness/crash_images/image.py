@@ -38,7 +38,8 @@ from splitbrain.harness.crash_images.relocation import STAND_IN, relocate_node_f
 from splitbrain.harness.history import History, json_text
 from splitbrain.harness.history.op import encode
 from splitbrain.harness.store import StoreError, TestRecord, checkouts, formats, portable, run_directory
-from splitbrain.harness.store.errors import NewerFormat, make_unwritable_error
+from splitbrain.harness.store.errors import make_unwritable_error
+from splitbrain.harness.store.upgrade import reject_newer_format, upgrade
 from splitbrain.harness.test import Test
 from splitbrain.harness.worlds.disk import journal
 from splitbrain.harness.worlds.disk.rebuild import Damage, RebuiltDisk
@@ -236,18 +237,9 @@ def unpack(file: Path, image: Path) -> Header:
     return header
 
 
-class _RawHeader(msgspec.Struct):
-    record: msgspec.Raw
-
-
 def _decode_header(data: bytes, file: Path) -> Header:
     json_text.check_json_limits(file, data)
-    # A newer record may differ in any way, so its versions are read first.
-    try:
-        formats.check_file_format(Path("test.json"), bytes(msgspec.json.decode(data, type=_RawHeader).record))
-    except NewerFormat as error:
-        raise StoreError(f"{file}: {error}") from error
-    header = msgspec.json.decode(data, type=Header)
+    header = msgspec.json.decode(upgrade("image.json", data, file), type=Header)
     if not header.symptom:
         raise ValueError("it names no failure")
     hosts = {*header.record.nodes}.union(*header.record.roles.services.values())
@@ -260,6 +252,5 @@ def _read_file(file: Path) -> Iterator[journal.Record]:
     with gzip.open(file) as stream:
         if (version := re.fullmatch(_MAGIC + rb"(\d+)\n", stream.readline(64))) is None:
             raise journal.BrokenJournal("its first line has no version")
-        if int(version[1]) > formats.CRASH_IMAGE:
-            raise NewerFormat(file, int(version[1]), formats.CRASH_IMAGE)
+        reject_newer_format("crash.image", int(version[1]), file)
         yield from journal.read_records(stream)

@@ -39,13 +39,13 @@ from splitbrain.harness.faults.kinds.images import DamagedFile, DiskChange, Lost
 from splitbrain.harness.faults.operations import list_fault_operations
 from splitbrain.harness.faults.places import add_service, note_places
 from splitbrain.harness.faults.timeline import list_effective_faults
+from splitbrain.harness.file_patterns import classify_file
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.store.places import PLACES_MAX
 from splitbrain.harness.systems.options import map_services
 from splitbrain.harness.worlds.disk.cuts import Loss, PowerCut
 from splitbrain.harness.worlds.disk.journal import Kind, Record
 from splitbrain.harness.worlds.disk.writeback import Keep
-from splitbrain.harness.worlds.file_calls import classify_file
 
 POINTS_PER_PLACE = 400
 """The size of the random sample that is kept of each place's points."""

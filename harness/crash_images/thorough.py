@@ -44,8 +44,6 @@ from splitbrain.harness.run.phases import pace_clients
 from splitbrain.harness.run.startup import await_serving_nodes
 from splitbrain.harness.runner import CheckedRun, Run, Supervisor, Watchers, run_and_check, write_record
 from splitbrain.harness.store import Results
-from splitbrain.harness.store.failure_kinds import CRASH, NOT_RECOVERED, get_kind
-from splitbrain.harness.store.former_names import translate_name
 from splitbrain.harness.store.run_directory import hide_secrets_in_results
 from splitbrain.harness.systems import await_nodes
 from splitbrain.harness.systems.described.system import DescribedSystem
@@ -146,13 +144,11 @@ def build_run(image: Path, header: Header, transfer: _Transfer = copy_tree) -> R
     events = decode_lines((image / "history.jsonl").read_bytes())
     marks = [FaultChartStyle(x.name, frozenset(x.start), frozenset(x.stop), x.colour) for x in record.marks]
     crash = FaultChartStyle("crash", _Restart.fs - {_STOP}, frozenset({_STOP}), CRASH_IMAGES.colour)
-    # The writes of an older image came after its final reads, so they cannot have caused wrong data.
-    writes = header.writes if get_kind(translate_name(header.symptom)) in (CRASH, NOT_RECOVERED) else []
     continuation = Continuation(
         events,
         lambda nodes: transfer(image / "nodes", nodes),
-        [Operation(*write) for write in writes],
-        reads=list_first_reads(test, events) if header.life or writes else (),
+        [Operation(*write) for write in header.writes],
+        reads=list_first_reads(test, events) if header.life or header.writes else (),
         unjudged=header.unjudged,
         start_lines=header.start_lines,
     )
@@ -170,6 +166,7 @@ def build_run(image: Path, header: Header, transfer: _Transfer = copy_tree) -> R
         ),
         script=Script(None, None, final=True),
         cluster_observer=nemesis,
+        expected_symptom=header.symptom,
         choose_extra_reads=partial(list_reads_of_earlier_keys, test),
     )
     return Run(record, test, assembly.create_configured_world(record))

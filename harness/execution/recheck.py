@@ -1,4 +1,4 @@
-"""Rebuilds the test of a stored run, so that checking the run again gives its own verdict.
+"""Rebuilds the test of a stored run, so that today's checkers can judge it again.
 
 The run is checked with what `test.json` recorded, and not with today's adapter and nemesis: they may have
 changed, be absent, or depend on a setting that the record hides as a secret.
@@ -6,8 +6,6 @@ changed, be absent, or depend on a setting that the record hides as a secret.
 
 from __future__ import annotations
 
-from contextlib import suppress
-from dataclasses import replace
 from pathlib import Path
 
 import msgspec
@@ -16,8 +14,6 @@ from splitbrain.harness import assembly, registry, store, trust
 from splitbrain.harness.run.checking import decide_outcome
 from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.test import Test
-
-_FORMAT_OF_0_3_0 = 3
 
 
 def load_stored_test(directory: Path, *, untrusted: bool = False, own_code_only: bool = False) -> Test:
@@ -38,15 +34,7 @@ def load_stored_test(directory: Path, *, untrusted: bool = False, own_code_only:
         except FileNotFoundError:
             results = None
         record = _upgrade_legacy_test_record(record, results, untrusted)
-    test = assembly.build_test_for_recheck(record, untrusted=untrusted)
-    return replace(test, keeps_earlier_pass=_had_enough_evidence_for_0_3_0(directory, record))
-
-
-def _had_enough_evidence_for_0_3_0(directory: Path, record: TestRecord) -> bool:
-    """Return whether that release stored the run as a pass. Later ones require more evidence."""
-    with suppress(FileNotFoundError):
-        return record.format == _FORMAT_OF_0_3_0 and store.read_results(directory).outcome in store.KEPT
-    return False
+    return assembly.build_test_for_recheck(record, untrusted=untrusted)
 
 
 def suggest_trust_flag(directory: Path, record: TestRecord) -> list[str]:
@@ -104,6 +92,7 @@ def _upgrade_legacy_test_record(record: TestRecord, results: Results | None, unt
         test, registry.create_world(record.world)
     )
     judging = assembly.collect_verdict_settings(test)
+    judging.collects_evidence = judging.judges_convergence = False
     if results is not None:
         verdicts = {verdict.checker: verdict.valid for verdict in results.verdicts}
         if said.replicated and "replicas" not in verdicts:

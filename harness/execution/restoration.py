@@ -32,7 +32,7 @@ from splitbrain.harness.store import (
     ADAPTER,
     WORKLOAD,
     StoreError,
-    formats,
+    check_directory_formats,
     marking,
     ownership,
     paths,
@@ -93,7 +93,7 @@ def _unpack(directory: Path) -> None:
             marking.prepare_store(run.parents[1])  # an artifact lacks the store's .gitignore
         with TemporaryDirectory(paths.TEMPORARY_SUFFIX, ".", directory) as scratch:
             embedded_run.unpack_run_files(page, Path(scratch))
-            formats.check_directory_formats(Path(scratch))
+            check_directory_formats(Path(scratch))
             Path(scratch, RESTORED).touch()
             _move_data_files(Path(scratch), directory)
     except (embedded_run.NoEmbeddedRun, BrokenHistory) as error:

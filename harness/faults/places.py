@@ -3,7 +3,7 @@
 A place is a point in a program's execution that can be recognised from outside. Its label is a value of a
 fault plan's key `at`, such as "call:sync wal/#.log", or for a crash image the changes around the crash. Where
 the nodes are not alike, the service follows: "call:sync wal/#.log @db". Each file in a label is masked by
-`harness.worlds.file_calls.classify_file`.
+`harness.file_patterns.classify_file`.
 
 The notes are in a file beside each node's log and not in the history, because a program has thousands of
 functions. They leave out the service, which follows from the node.

@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal, NamedTuple
 import msgspec
 
 from splitbrain.harness.errors import ErrorCode
-from splitbrain.harness.old_messages import derive_error_code
 
 if TYPE_CHECKING:
     _Code = str | None
@@ -68,7 +67,7 @@ class Op(msgspec.Struct, gc=False, omit_defaults=True):
     ModifyIndex, etcd's mod_revision). Every write increases it, and 0 means that the object was never
     written."""
     code: _Code = None
-    """The recorded `ErrorCode`. Decide by `error_code`, which old histories have too."""
+    """The recorded `ErrorCode`. Decide by `error_code`, because a foreign history may have a number here."""
     status: _Status = None
     """The system's own name for the error, such as an HTTP status."""
     response: _Code = None
@@ -82,13 +81,11 @@ class Op(msgspec.Struct, gc=False, omit_defaults=True):
     @property
     def error_code(self) -> str | None:
         """The `ErrorCode` of a "fail" or "info" completion, or None if the reason is not known."""
-        if isinstance(self.code, str):
-            return self.code
-        return None if self.error is None else derive_error_code(str(self.error))
+        return self.code if isinstance(self.code, str) else None
 
     def has_error(self, errors: tuple[str, ...]) -> bool:
         """Return whether one of `errors` is the code of this event's error, or a prefix of its message."""
-        if self.error_code is not None and self.error_code in (*errors, *map(derive_error_code, errors)):
+        if self.error_code in errors:
             return True
         return (self.error or "").startswith(tuple(one for one in errors if one not in _CODES))
 

@@ -19,17 +19,17 @@ from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.faults.plan import PlannedFault
 from splitbrain.harness.kept import DIRECTORY, FILE
 from splitbrain.harness.kept.needs import drop_wider_needs, label_planned_fault, split_label
-from splitbrain.harness.store.errors import StoreError
+from splitbrain.harness.store import formats
+from splitbrain.harness.store.errors import NewerFormat, StoreError
 from splitbrain.harness.store.failure_kinds import CRASH, NOT_RECOVERED, get_kind, is_key
 from splitbrain.harness.store.run_directory import CRASH_IMAGE
 from splitbrain.harness.store.standings import Extent
 from splitbrain.harness.store.standings import Needs as Needs
+from splitbrain.harness.store.upgrade import reject_newer_format
 from splitbrain.harness.systems.described import is_system_file
 from splitbrain.harness.systems.options import Roles
 from splitbrain.harness.text_files import InvalidToml, UnsupportedEncoding, parse_toml, read_text
 
-FORMAT = 2
-"""Format 1 has no `consequences`, `lost_before`, `lost_after` or `lost_while_down`."""
 SCRIPT = "script.json"
 
 RUNS_MAX = 10_000
@@ -45,7 +45,7 @@ _ROUTE_KEYS = (
 )
 _TOP_KEYS = ("format", "status", "reason", "system", *_ROUTE_KEYS, "routes")
 _EXAMPLES = {
-    "format": f"format = {FORMAT}",
+    "format": f"format = {formats.KEPT_FAILURE}",
     "status": 'status = "open" or status = "fixed"',
     "reason": 'reason = "See our ticket 412."',
     "system": 'system = "etcd" or system = "../../app.toml"',
@@ -226,8 +226,10 @@ def parse_entry(text: str, directory: Path) -> KeptFailure:
         top = _Table(path, text, parse_toml(text, str(path), "a kept failure is TOML"))
     except (InvalidToml, limits.LimitExceeded) as error:
         raise InvalidEntry(str(error)) from error
-    if (version := top.get("format", int, FORMAT)) > FORMAT:
-        top.fail("format", f"this release reads format {FORMAT}, and not {version}", "upgrade splitbrain")
+    try:
+        reject_newer_format(FILE, top.get("format", int, 1), path)
+    except NewerFormat as error:
+        raise InvalidEntry(str(error)) from error
     top.check_keys(_TOP_KEYS)
     if (status := top.get_text("status").lower()) not in ("open", "fixed"):
         top.fail("status", f"there is no status {status!r}")

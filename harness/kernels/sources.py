@@ -23,7 +23,7 @@ SOURCES = (
         "harness/faults/kinds",
     ),
     *("harness/systems/availability.py", "harness/systems/losable_nodes.py", "harness/systems/options.py"),
-    *("harness/limits.py", "harness/terminal.py", "harness/errors.py", "harness/old_messages.py"),
+    *("harness/limits.py", "harness/terminal.py", "harness/errors.py"),
 )
 """The files and directories that a kernel may depend on."""
 

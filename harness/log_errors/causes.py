@@ -27,7 +27,6 @@ from msgspec.structs import replace
 
 from splitbrain.harness.log_errors.entries import Entry, join_supplements, read_last_entries
 from splitbrain.harness.log_errors.formats import EXPECTED, GO_RUNTIME, search
-from splitbrain.harness.log_errors.former_names import name_crash_as_before
 from splitbrain.harness.log_errors.handlers import HandlerReport, find_handler_report
 from splitbrain.harness.log_errors.messages import (
     is_about_failure,
@@ -79,6 +78,8 @@ class Cause(NamedTuple):
     """Whether the error would also be reported if the process had survived it."""
     severity: _Severity = None
     """It is "fatal" for a critical entry or an uncaught exception, and "error" for an entry of that level."""
+    trace_name: str = ""
+    """The name under which the search of the log finds the error. It lacks a signal handler's frame."""
 
 
 def find_cause(
@@ -95,11 +96,7 @@ def find_cause(
     If the log has no explanation, the error is named after `status`. `start_lines` is the result of
     `hash_start_lines` for the node.
     """
-    size = file.seek(0, 2)
-    begin = begin if begin <= size else 0  # the log was shortened
-    traces = deque(find_traces(file, max(begin, size - _DUMP_BYTES)), _TRACES_MAX)
-    entries, last_line = read_last_entries(file, max(begin, size - _DUMP_BYTES), traces)
-    plain = _to_record(_choose_entry(entries, traces, status, is_sidecar), status, node, nodes)  # as in 0.4.0
+    entries, traces, last_line = _read_end(file, begin)
     entries = join_supplements(entries)
     own = [entry for entry in entries if not is_sidecar(entry.lines[0].raw)]
 
@@ -117,10 +114,6 @@ def find_cause(
     if best and _hash_entry(best) in start_lines:
         name, (best, error) = error.name, explain(start_lines)
         error = replace(error, start_line_name=name)
-    if plain.name != error.name:
-        error = replace(error, previous_name=plain.name)
-    if (former := name_crash_as_before(file, begin, status, nodes, is_sidecar)) != error.name:
-        error = replace(error, former_name=former)
     ending = build_record(
         "message", "", "", node, [entry.lines[0] for entry in own[-_QUOTED_ENTRIES:]]
     ).excerpt
@@ -133,7 +126,25 @@ def find_cause(
         is_go_runtime_failure=trace is not None and trace.format is GO_RUNTIME,
         is_finding=trace is not None and trace.is_finding(),
         severity=_find_severity(best, status) if best else None,
+        trace_name=trace.to_record(node, nodes).name if trace else "",
     )
+
+
+def name_plain_cause(
+    file: BinaryIO, begin: int, status: str, nodes: Collection[str], is_sidecar: Callable[[str], bool]
+) -> str:
+    """Name an exit by rules 1, 2 and 4 alone, and without any sentence that its message quotes."""
+    entries, traces, _ = _read_end(file, begin)
+    return _to_record(_choose_entry(entries, traces, status, is_sidecar), status, "", nodes).name
+
+
+def _read_end(file: BinaryIO, begin: int) -> tuple[list[Entry], deque[Trace], str]:
+    """Return the last entries, the last reports and the last line."""
+    size = file.seek(0, 2)
+    begin = max(begin if begin <= size else 0, size - _DUMP_BYTES)  # the log may have been shortened
+    traces = deque(find_traces(file, begin), _TRACES_MAX)
+    entries, last_line = read_last_entries(file, begin, traces)
+    return entries, traces, last_line
 
 
 def read_start(file: BinaryIO, begin: int) -> bytes:
@@ -302,7 +313,7 @@ def _drop_cascade(entries: list[Entry]) -> list[Entry]:
 def _to_record(
     entry: Entry | None, status: str, node: str, nodes: Collection[str], *, keeps_quote: bool = False
 ) -> LoggedError:
-    """With `keeps_quote`, a sentence in single quotes is part of the name, unlike in release 0.4.0."""
+    """With `keeps_quote`, a sentence in single quotes is part of the name."""
     if entry is None:
         return build_record("message", status, status, node, [])
     if entry.trace:

@@ -28,18 +28,13 @@ class LoggedError(msgspec.Struct, kw_only=True, frozen=True):
     excerpt: str = ""
     """The first lines of the first occurrence."""
     former_name: str = ""
-    """The name that release 0.3.0 gave to this crash, if it was another one."""
+    """The name that release 0.3.0 gave to this crash, if it was another one and the run needed it."""
     previous_name: str = ""
     """The same for release 0.4.0."""
     start_line_name: str = ""
     """The name that releases 0.5.0 and 0.6.0 gave to this crash, if a healthy start has that line too."""
     last_entries: str = ""
     """For an exit, the first line of each of the last log entries, unless `excerpt` has the last."""
-
-    @property
-    def names(self) -> list[str]:
-        """Today's name, and then those of earlier releases."""
-        return [*filter(None, (self.name, self.start_line_name, self.previous_name, self.former_name))]
 
     @property
     def title(self) -> str:

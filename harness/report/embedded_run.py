@@ -35,6 +35,7 @@ from splitbrain.harness.store import (
     setup_record,
 )
 from splitbrain.harness.store.public_files import PublicFiles
+from splitbrain.harness.store.upgrade import upgrade
 
 SIGHTINGS = "sightings.json"
 """What a hunt's other runs have shown of the run's problem (`harness.campaigns.keeping.sightings`)."""
@@ -142,7 +143,7 @@ def unpack_run_files(page: Path, directory: Path) -> None:
                     raise NoEmbeddedRun("its embedded run is damaged: it has more files than a run")
                 data = archive.extractfile(entry) if entry.isfile() else None
                 if data is not None and entry.name == _FORMAT_FILE:
-                    formats.reject_newer_format(page, data.read(_FORMAT_BYTES_MAX), formats.EMBEDDED_RUN)
+                    upgrade("report.html", data.read(_FORMAT_BYTES_MAX), page)  # raises NewerFormat
                 elif data is not None and entry.name in (*FILES, *SCENARIOS):
                     with (directory / entry.name).open("wb") as file:
                         shutil.copyfileobj(data, file)

@@ -14,7 +14,6 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from splitbrain.harness.history import OK, OPEN, History
-from splitbrain.harness.old_messages import find_accused_position
 from splitbrain.harness.report.formatting import (
     explain_unsuccessful_outcome,
     format_duration,
@@ -234,7 +233,7 @@ def _find_anomalous_operation(evidence: Evidence, named: list[int], history: His
     The first of these rules that applies decides:
     - If the evidence accuses an operation (`evidence.accused`), choose that one.
     - If `evidence.details["operations"]` describes each candidate, choose the one at which the checker was
-      stuck, or the one that a verdict of the first release blames.
+      stuck.
     - Otherwise choose the candidate that ended last, provided that it succeeded and is not the only one.
       Choose none for a dependency cycle, which has a diagram of its own and no single wrong operation.
     """
@@ -242,12 +241,8 @@ def _find_anomalous_operation(evidence: Evidence, named: list[int], history: His
     if evidence.accused is not None:
         return next((place for place in named if invoke[place] == evidence.accused), None)
     words = evidence.details.get("operations")
-    if isinstance(words, list) and len(words) == len(named):
-        if (stuck := evidence.details.get("stuck")) in words:
-            return named[words.index(stuck)]
-        if evidence.kind is None:
-            position = find_accused_position(evidence.summary, words)
-            return None if position is None else named[position]
+    if isinstance(words, list) and len(words) == len(named) and evidence.details.get("stuck") in words:
+        return named[words.index(evidence.details["stuck"])]
     last = max(named, key=lambda place: max(invoke[place], complete[place]))
     is_answer = history.operations.outcome[last] == OK
     return last if is_answer and len(named) > 1 and "picture" not in evidence.details else None

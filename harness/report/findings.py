@@ -8,11 +8,6 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from splitbrain.harness.faults.kinds.narration import join_words
-from splitbrain.harness.faults.timeline import (
-    find_unsurvivable_fault_times,
-    is_node_exit_excused_by_fault,
-    list_injected_faults,
-)
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.report import lock_holders
 from splitbrain.harness.report.divergence import (
@@ -135,16 +130,6 @@ def locate_failures(
     end = max((step.at for step in steps if not step.ended), default=history.ops[-1].time / 1e9)
     counted = list_deciding_problems(results)
     problems = [one for problem in counted for one in _build_findings_from_problem(problem, end)]
-    # Up to format 3, an excused crash was stored without its excuse.
-    if results.format < 4 and any(
-        fault.kind_definition.safety_only for fault in list_injected_faults(history)
-    ):
-        times = find_unsurvivable_fault_times(history)
-        problems = [
-            one
-            for one in problems
-            if one.headline != _CRASH or not is_node_exit_excused_by_fault(times, one.nodes[0], one.at)
-        ]
     found = problems + anomalies if results.outcome == "crashed" else anomalies + problems
     if not found:
         return []

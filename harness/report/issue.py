@@ -44,9 +44,9 @@ from splitbrain.harness.store import (
 from splitbrain.harness.store.coverage import collect_passing_findings
 from splitbrain.harness.store.failure_kinds import format_title, is_key
 from splitbrain.harness.store.fallback import format_fallback_notices
-from splitbrain.harness.store.former_names import list_matching_keys
 from splitbrain.harness.store.setup_record import NodeSetup, SetupRecord
 from splitbrain.harness.store.software_versions import CHECKOUT
+from splitbrain.harness.store.upgrade.failure_names import list_matching_keys
 from splitbrain.harness.store.variants import read_variants, write_variants
 from splitbrain.harness.verdict import ADVICE
 from splitbrain.harness.worlds.capabilities import FIXED_HOMES_PATH

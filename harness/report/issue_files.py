@@ -8,8 +8,8 @@ from contextlib import suppress
 from pathlib import Path
 
 from splitbrain.harness.store import Results, StoreError, read_results, repeats
-from splitbrain.harness.store.former_names import list_matching_keys
 from splitbrain.harness.store.signatures import list_keys
+from splitbrain.harness.store.upgrade.failure_names import list_matching_keys
 
 FILE = "issue.md"
 DIRECTORY = "issues"

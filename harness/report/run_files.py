@@ -31,7 +31,7 @@ from splitbrain.harness.store import (
     StoreError,
     TestRecord,
     calls,
-    formats,
+    check_directory_formats,
     paths,
     redaction,
     repeats,
@@ -41,12 +41,13 @@ from splitbrain.harness.store import (
 from splitbrain.harness.store import protocol_trace as protocol
 from splitbrain.harness.store.calls import Call
 from splitbrain.harness.store.failure_kinds import get_kind
-from splitbrain.harness.store.former_names import list_matching_keys
 from splitbrain.harness.store.protocol_trace import ProtocolEvent
 from splitbrain.harness.store.public_files import PublicFiles
 from splitbrain.harness.store.repeats import Repeats
 from splitbrain.harness.store.run_directory import explain_absent_history
 from splitbrain.harness.store.setup_record import SetupRecord
+from splitbrain.harness.store.upgrade.failure_names import list_matching_keys
+from splitbrain.harness.store.upgrade.runs import add_error_codes, add_excuses
 from splitbrain.harness.worlds import node_logs
 
 _Record = TypeVar("_Record")
@@ -160,7 +161,7 @@ def load(directory: Path) -> StoredRun:
     """Load all readable files of the run. Raises NotADirectoryError or NewerFormat."""
     if not directory.is_dir():
         raise NotADirectoryError(f"{directory}: no such run directory")
-    formats.check_directory_formats(directory)
+    check_directory_formats(directory)
     warnings: list[str] = []
     files = PublicFiles(directory)
     test = _read_record(files, "test.json", TestRecord, "the run's settings are unknown", warnings)
@@ -172,6 +173,10 @@ def load(directory: Path) -> StoredRun:
         warnings,
     )
     history = None if explain_absent_history(test) else _read_history(files, "history.jsonl", warnings)
+    if test is not None and history is not None:
+        history = add_error_codes(test, history)
+        if results is not None:
+            add_excuses(test, history, results)
     order = {node: place for place, node in enumerate(test.nodes)} if test is not None else {}
     logs = []
     for path in directory.glob("nodes/*/log"):

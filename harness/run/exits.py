@@ -36,6 +36,8 @@ from splitbrain.harness.run.problems import Problems
 from splitbrain.harness.secrecy import Secrets
 from splitbrain.harness.secrecy.process import keep_out_of_names
 from splitbrain.harness.store.exits import ExitRecord
+from splitbrain.harness.store.upgrade.crash_names import add_former_names
+from splitbrain.harness.store.upgrade.failure_names import is_former_crash_name
 from splitbrain.harness.systems.log_patterns import LogPatterns
 from splitbrain.harness.worlds import Cluster, Exit
 from splitbrain.harness.worlds.cluster import ClusterWithSlowRestarts
@@ -79,6 +81,8 @@ class CrashTracker:
         """The nodes whose crashes do not fail the run."""
         self.start_lines: Mapping[str, Sequence[int]] = {}
         """For a crash image, the `hash_start_lines` of each node in the recorded run."""
+        self.expected_symptom = ""
+        """`Test.expected_symptom`."""
         self._starts: dict[str, bytes] = {}
         """The output of each node's start, once the set-up has succeeded. Only a crash has it parsed."""
         self._secrets = secrets
@@ -114,6 +118,9 @@ class CrashTracker:
                 usual = self.start_lines.get(node) or hash_start_lines(self._starts.get(node, b""))
                 is_sidecar = self._patterns.is_sidecar
                 cause = find_cause(log, begin, exit_.status, node, cluster.nodes, is_sidecar, {*usual})
+                if is_former_crash_name(self.expected_symptom):
+                    error = add_former_names(cause.error, log, begin, exit_.status, cluster.nodes, is_sidecar)
+                    cause = cause._replace(error=error)
                 facts = ExitRecord(at=seconds or 0.0)
                 if get_supervision(cluster, node) is not None and exit_.returncode is not None:
                     is_orderly = not is_fatal_signal(exit_.returncode) and all(
@@ -291,7 +298,7 @@ class CrashTracker:
             key = crash.exit.node, crash.exit.status, error.name, excuse.rule if excuse else None
             groups.setdefault(key, []).append(crash)
             if excuse is None:
-                crash_names |= {error.name, error.previous_name}  # only a crash's name has a handler's frame
+                crash_names |= {error.name, crash.cause.trace_name}
             elif excuse.kind == "exemption" and excuse.rule != EARLY_START:
                 tolerated.setdefault(crash.exit.node, []).append(crash)
         never_up = {

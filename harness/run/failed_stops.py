@@ -16,10 +16,10 @@ from typing import BinaryIO
 
 from msgspec.structs import replace
 
-from splitbrain.harness.log_errors.causes import find_cause
+from splitbrain.harness.log_errors.causes import find_cause, name_plain_cause
 from splitbrain.harness.log_errors.lines import read_raw_lines
 from splitbrain.harness.log_errors.record import LoggedError
-from splitbrain.harness.run.logged_errors import open_log
+from splitbrain.harness.run.logged_errors import FailedStop, open_log
 from splitbrain.harness.systems.log_patterns import LogPatterns
 from splitbrain.harness.worlds import Cluster, Exit
 from splitbrain.harness.worlds.signals import LinuxSignal
@@ -42,8 +42,8 @@ class FailedStops:
     def __init__(self, patterns: LogPatterns) -> None:
         self._patterns = patterns
         self._offsets: dict[str, int] = {}
-        self._failed: list[LoggedError] = []
-        self._suspect: list[LoggedError] = []
+        self._failed: list[FailedStop] = []
+        self._suspect: list[FailedStop] = []
         self._clean: set[str] = set()
         """The nodes that have once stopped with the status 0."""
 
@@ -68,16 +68,20 @@ class FailedStops:
         if cause.is_finding:
             return
         error, has_failed = _describe_stop(cause.error, exit_.status), code not in _STOP_CODES
+        names = [error.name]
+        if self._patterns.ignore:
+            plain = name_plain_cause(log, begin, status, cluster.nodes, self._patterns.is_sidecar)
+            names.append(f"{plain}, while stopping")
         if code in _BUG_CODES:
             line = error.line or max((number for number, _ in read_raw_lines(log)), default=1)
-            self._failed.append(replace(error, kind="signal", line=line))
+            self._failed.append(FailedStop(replace(error, kind="signal", line=line), names))
         elif cause.severity == "fatal" and (has_failed or error.frame):
-            self._failed.append(error)
+            self._failed.append(FailedStop(error, names))
         elif cause.severity == "error" and has_failed:
-            self._suspect.append(error)
+            self._suspect.append(FailedStop(error, names))
 
-    def list_errors(self) -> list[LoggedError]:
-        return [*self._failed, *(one for one in self._suspect if one.node in self._clean)]
+    def list_errors(self) -> list[FailedStop]:
+        return [*self._failed, *(one for one in self._suspect if one.error.node in self._clean)]
 
 
 def _describe_stop(error: LoggedError, status: str) -> LoggedError:
@@ -85,6 +89,4 @@ def _describe_stop(error: LoggedError, status: str) -> LoggedError:
         error,
         name=f"{error.name}, while stopping",
         message=f"{status} while stopping: {error.message}" if error.line else f"{status} while stopping",
-        former_name="",
-        previous_name=f"{error.previous_name}, while stopping" if error.previous_name else "",
     )

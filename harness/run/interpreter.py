@@ -53,7 +53,6 @@ from splitbrain.harness.generator import (
 )
 from splitbrain.harness.generator.core import EXHAUSTED, get_own_key, is_reactive
 from splitbrain.harness.history import NEMESIS, Op, OpType
-from splitbrain.harness.old_messages import derive_error_code
 from splitbrain.harness.run.alarms import Alarm, ReusableTimeout
 from splitbrain.harness.run.recorder import Recorder, UnrecordableValue
 from splitbrain.harness.run.threads import ThreadState, ThreadTable
@@ -550,12 +549,12 @@ class Interpreter:
         value = operation.value
         code, status = get_code_and_status(error)
         if isinstance(error, Refused):
-            code = code or derive_error_code(str(error)) or ErrorCode.REFUSED
+            code = code or ErrorCode.REFUSED
             return ("fail", value, str(error) or "refused", code, status), not isinstance(error, Disconnected)
         if isinstance(error, Indeterminate):
             if error.received is not None:
                 value = {"received": error.received}
-            code = code or derive_error_code(str(error)) or ErrorCode.INDETERMINATE
+            code = code or ErrorCode.INDETERMINATE
             return ("info", value, str(error) or "indeterminate", code, status), isinstance(error, Unanswered)
         if isinstance(error, TimeoutError):
             message = f"no answer within {timeout:g} s"

@@ -21,18 +21,24 @@ from msgspec.structs import replace
 
 from splitbrain.harness.judge.restarts import IGNORED
 from splitbrain.harness.log_errors.formats import GO_RUNTIME
-from splitbrain.harness.log_errors.former_names import name_trace_as_before
 from splitbrain.harness.log_errors.lines import LogLine, read_raw_lines
 from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.log_errors.traces import Trace, build_record, find_traces
 from splitbrain.harness.run.problems import Problems
 from splitbrain.harness.secrecy import Secrets
 from splitbrain.harness.secrecy.process import keep_out_of_names
+from splitbrain.harness.store.upgrade.crash_names import name_trace_as_before
 from splitbrain.harness.systems.log_patterns import LogPatterns
 from splitbrain.harness.worlds import Cluster
 
 _NAMES_MAX = 20
 _FURTHER_ERRORS = f"Further errors, beyond the first {_NAMES_MAX} kinds"
+
+
+class FailedStop(NamedTuple):
+    error: LoggedError
+    names: list[str]
+    """The names that a pattern of `ignore` may match."""
 
 
 class _Found(NamedTuple):
@@ -68,7 +74,7 @@ class LogScanner:
         self,
         cluster: Cluster,
         problems: Problems,
-        failed_stops: Iterable[LoggedError],
+        failed_stops: Iterable[FailedStop],
         crash_names: Collection[str],
     ) -> None:
         """Add a problem for each name among the logged errors and `failed_stops`, unless a crash has it."""
@@ -100,6 +106,8 @@ class LogScanner:
 
     def find_ignoring_pattern(self, trace: Trace, cluster: Cluster, node: str) -> str | None:
         """Return the pattern of `ignore` that matches a line or a name of the report, if there is one."""
+        if not self._patterns.ignore:
+            return None
         texts = [text for one in trace.lines for text in (one.text, one.raw)]
         for secrets in (self._secrets, None):  # a pattern may have been copied from a name with a secret
             with keep_out_of_names(secrets):
@@ -109,9 +117,9 @@ class LogScanner:
     def _match_ignore(self, texts: Iterable[str]) -> str | None:
         return next(filter(None, map(self._patterns.find_ignoring_pattern, texts)), None)
 
-    def _find_errors(self, cluster: Cluster, failed_stops: Iterable[LoggedError]) -> Iterator[_Found]:
-        for error in failed_stops:
-            yield _Found(error, self._match_ignore([*error.names, *error.excerpt.splitlines()]))
+    def _find_errors(self, cluster: Cluster, failed_stops: Iterable[FailedStop]) -> Iterator[_Found]:
+        for error, names in failed_stops:
+            yield _Found(error, self._match_ignore([*names, *error.excerpt.splitlines()]))
         for node in cluster.nodes:
             yield from self._search_log(cluster, node)
 

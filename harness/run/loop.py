@@ -251,6 +251,7 @@ class _TestRunner:
         self.collector = SecretCollector(test, directory)
         self.exits = CrashTracker(get_log_patterns(test.system), self.collector.secrets)
         self.exits.start_lines = test.resumption.start_lines if test.resumption else {}
+        self.exits.expected_symptom = test.expected_symptom
         self.exits.services = map_services(test.nodes, test.options.roles)
         self.exits.third_party = self.problems.third_party
         self.phase = ""
@@ -579,7 +580,7 @@ class _TestRunner:
         if isinstance(what, InvariantReport):
             self.problems.add("violation", str(what), code="invariant", node=what.node, detail=what.invariant)
         else:
-            self.problems.add("violation", what)
+            self.problems.add("violation", what, code="invariant", detail=what.partition(":")[0])
         self._stop_at_violation()
 
     def _stop_at_violation(self) -> None:

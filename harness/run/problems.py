@@ -9,7 +9,6 @@ from typing import Literal
 
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.log_errors.record import LoggedError
-from splitbrain.harness.old_messages import derive_error_code, derive_problem_fields
 from splitbrain.harness.store.exits import ExitRecord
 from splitbrain.harness.store.records import ProblemRecord
 
@@ -84,11 +83,6 @@ class Problem:
     exits: tuple[ExitRecord, ...] = field(default=(), compare=False)
     """For a crash, the facts by which a restart policy may excuse each of its exits."""
 
-    def __post_init__(self) -> None:
-        if self.code is None:
-            for name, value in derive_problem_fields(self.kind, self.message).items():
-                object.__setattr__(self, name, getattr(self, name) or value)
-
 
 def to_problem_record(problem: Problem | ProblemRecord) -> ProblemRecord:
     """Return the problem in the form that verdicts.json stores."""
@@ -141,15 +135,13 @@ class Problems:
         self,
         counts: Mapping[str, Mapping[str, int]],
         errors: Mapping[str, str],
-        codes: Mapping[str, str | None] | None = None,
+        codes: Mapping[str, str | None],
     ) -> None:
         """Add a problem for each type of operation, such as "read", that never succeeded during the run.
 
         `counts` maps each type to its numbers of "invoke", "ok" and other events. `errors` maps each type to
         its last error, and `codes` to the code of that error.
         """
-        if codes is None:
-            codes = {f: derive_error_code(error) for f, error in errors.items()}
         if not counts and not self.has_kind("setup"):
             self.add("no-success", "no operation was attempted", code="no-operations")
         for f, count in counts.items():

@@ -14,12 +14,12 @@ from splitbrain.harness.scenarios.fault_script import (
     FaultScript,
 )
 from splitbrain.harness.scenarios.model import (
-    VERSION,
     BrokenScenario,
     Scenario,
 )
 from splitbrain.harness.scenarios.validation import check_trust, validate
-from splitbrain.harness.store import paths, portable
+from splitbrain.harness.store import NewerFormat, paths, portable
+from splitbrain.harness.store.upgrade import upgrade
 from splitbrain.harness.text_files import UnsupportedEncoding, read_text
 
 
@@ -28,9 +28,8 @@ def read(path: Path) -> Scenario:
     try:
         data = read_text(path, limits.SCENARIO_SIZE).encode()
         json_text.check_json_limits(path, data)
-        _check_version(path, data)
-        scenario = msgspec.json.decode(data, type=Scenario)
-    except (UnsupportedEncoding, limits.LimitExceeded, limits.InvalidSetting) as error:
+        scenario = msgspec.json.decode(upgrade("scenario.json", data, path), type=Scenario)
+    except (NewerFormat, UnsupportedEncoding, limits.LimitExceeded, limits.InvalidSetting) as error:
         raise BrokenScenario(str(error)) from error
     except msgspec.MsgspecError as error:
         offset = re.search(r" \(byte (\d+)\)$", str(error))
@@ -54,20 +53,6 @@ def locate(scenario: Scenario, file: str | Path) -> Scenario:
         path for path in map(str, portable.list_module_directories(resolved)) if path not in sys.path
     ]
     return resolved
-
-
-class _VersionHeader(msgspec.Struct):
-    """The `version` field of a scenario file, which is decoded first because every file format has it."""
-
-    version: int = VERSION
-
-
-def _check_version(path: Path, data: bytes) -> None:
-    """Raise BrokenScenario for an unknown version, whatever other fields the file has."""
-    version = msgspec.json.decode(data, type=_VersionHeader).version
-    if not 1 <= version <= VERSION:
-        remedy = ": use the newer version of splitbrain that wrote it" if version > VERSION else ""
-        raise BrokenScenario(f"{path}: version {version}; this program knows versions 1 to {VERSION}{remedy}")
 
 
 def encode(scenario: Scenario) -> bytes:

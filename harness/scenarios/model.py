@@ -37,7 +37,7 @@ from splitbrain.harness.scenarios.fault_script import (
 from splitbrain.harness.scenarios.names import make_file_stem
 from splitbrain.harness.scenarios.recorded_faults import RecordedNemesis, add_wait, schedule_recorded_faults
 from splitbrain.harness.scenarios.script import Invocation, ScriptedGenerator
-from splitbrain.harness.store import TestRecord
+from splitbrain.harness.store import TestRecord, formats
 from splitbrain.harness.store.signatures import LACKS_EVIDENCE_LABEL
 from splitbrain.harness.store.spec import BaseSpec, Spec, generate_node_names
 from splitbrain.harness.systems.lookups import LeaderLookup
@@ -45,16 +45,6 @@ from splitbrain.harness.test import Script, Test
 from splitbrain.harness.worlds import World
 from splitbrain.harness.worlds.catalogue import get_world_traits
 from splitbrain.harness.worlds.sim.departures import IoFault, Kind
-
-VERSION = 9
-"""Version 2 added `healed`, `rejoined` and `lookups`, and version 3 `script`. Version 4 added `client`,
-`assertions`, `names` and `placement`, version 5 `startup`, and version 6 `script.background`. Version 7
-added `egress` in `placement`, the `key` of faults and steps, `wait` and `overlaps`. It also covers what 0.3.0
-wrote as version 6: `request` and `terminate` faults, and `names` without `placement`. Version 8 added
-`optional`, `key`, `origin`, `own_kinds`, and a key in `script.symptom`. Version 9 added the fault
-`readdress`, the action `error` of `request`, and `kept_disks` in power cuts. The defaults give an older file
-its meaning."""
-_FIRST_VERSION_WITH_OPTIONAL = 8
 
 MILLISECOND_NS = 1_000_000
 
@@ -117,7 +107,7 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
         assert simulate(scenario).failure is None
     """
 
-    version: int = VERSION
+    version: Annotated[int, msgspec.Meta(ge=1)] = formats.SCENARIO
     failure: str | None = None
     """The outcome of the recorded run, and what detected it (`RunResult.shown`)."""
     key: str | None = None
@@ -289,9 +279,6 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
         )
 
     def _list_required_faults(self) -> list[str]:
-        # An older file does not say which faults missed. Without a failure, no repair is in question either.
-        if self.version < _FIRST_VERSION_WITH_OPTIONAL and self.failure is None:
-            return []
         return [one for one in name_faults(self.faults) if one not in self.optional]
 
     def index_packet_and_disk_faults(self) -> dict[tuple[str, int], IoFault]:

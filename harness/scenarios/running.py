@@ -26,13 +26,13 @@ from splitbrain.harness.scenarios.script import Invocation
 from splitbrain.harness.store import KEPT, Results, TestRecord
 from splitbrain.harness.store.failure_kinds import ALLOWED_SUFFIX
 from splitbrain.harness.store.failures import list_all_failures
-from splitbrain.harness.store.former_names import get_symptom_name, map_symptom_names
 from splitbrain.harness.store.signatures import (
     format_label,
     list_allowed_keys,
     list_keys,
     list_red_failures,
 )
+from splitbrain.harness.store.upgrade.failure_names import get_symptom_name, map_symptom_names
 from splitbrain.harness.test import Test
 from splitbrain.harness.verdict import Evidence
 from splitbrain.harness.worlds import World

@@ -6,7 +6,6 @@ from splitbrain.harness.scenarios.files import read as read
 from splitbrain.harness.scenarios.files import suggest_trust_flag as suggest_trust_flag
 from splitbrain.harness.scenarios.files import write as write
 from splitbrain.harness.scenarios.model import MILLISECOND_NS as MILLISECOND_NS
-from splitbrain.harness.scenarios.model import VERSION as VERSION
 from splitbrain.harness.scenarios.model import BrokenScenario as BrokenScenario
 from splitbrain.harness.scenarios.model import Fault as Fault
 from splitbrain.harness.scenarios.model import PacketOrDiskFault as PacketOrDiskFault

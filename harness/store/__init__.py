@@ -27,7 +27,6 @@ from splitbrain.harness.store.errors import NewerFormat, StoreError, make_unwrit
 from splitbrain.harness.store.records import (
     EXIT_CODES,
     FAILED,
-    FORMAT,
     KEPT,
     AdapterAndWorldPropertiesRecord,
     FaultChartStyleRecord,
@@ -56,13 +55,13 @@ from splitbrain.harness.store.run_directory import (
     write_test_record,
 )
 from splitbrain.harness.store.software_versions import CHECKOUT, collect_versions
+from splitbrain.harness.store.upgrade import check_directory_formats, check_store_formats
 
 __all__ = [
     "ADAPTER",
     "CHECKOUT",
     "EXIT_CODES",
     "FAILED",
-    "FORMAT",
     "KEPT",
     "LOCK",
     "WORKLOAD",
@@ -75,6 +74,8 @@ __all__ = [
     "StoreError",
     "TestRecord",
     "VerdictSettingsRecord",
+    "check_directory_formats",
+    "check_store_formats",
     "collect_versions",
     "create_run_directory",
     "create_timestamped_directory",

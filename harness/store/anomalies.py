@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import re
 from typing import NamedTuple
 
-from splitbrain.harness.old_messages import STALE_UPDATE
 from splitbrain.harness.store import FAILED, ProblemRecord, Results
 from splitbrain.harness.store.failures import build_failure, get_evidence_kind
 from splitbrain.harness.verdict import Evidence, Verdict
+
+_STALE_UPDATE = re.compile(
+    r"Stale read(?=(?: on key (?:(?!: process ).)*)?: process \S+(?: on \S+)? replaced )"
+)
 
 
 class ClassifiedAnomaly(NamedTuple):
@@ -62,4 +66,4 @@ def relabel_stale_compare_and_set(summary: str) -> str:
 
     The label becomes "Stale compare-and-set". Other summaries are returned unchanged.
     """
-    return STALE_UPDATE.sub("Stale compare-and-set", summary)
+    return _STALE_UPDATE.sub("Stale compare-and-set", summary)

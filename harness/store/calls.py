@@ -12,6 +12,7 @@ from typing import Literal
 import msgspec
 
 from splitbrain.harness.store import formats, paths
+from splitbrain.harness.store.upgrade import upgrade
 
 FILE = "calls.json"
 
@@ -61,5 +62,4 @@ def read(directory: Path) -> CallRecord:
         data = paths.require_safe_path(directory / FILE).read_bytes()
     except FileNotFoundError:
         return CallRecord()
-    formats.reject_newer_format(directory / FILE, data, formats.CALLS)
-    return msgspec.json.decode(data, type=CallRecord)
+    return msgspec.json.decode(upgrade(FILE, data, directory / FILE), type=CallRecord)

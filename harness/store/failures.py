@@ -20,7 +20,6 @@ from collections.abc import Collection
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from splitbrain.harness.old_messages import STALE_UPDATE
 from splitbrain.harness.store.failure_kinds import (
     CRASH,
     KINDS_BY_SOURCE,
@@ -131,12 +130,8 @@ def get_evidence_kind(evidence: Evidence | None) -> str:
         return ""
     # Verdicts of version 0.1 have the kind only in their details.
     given = str(evidence.kind or evidence.details.get("kind", ""))
-    kind, function = slugify(given) or given.strip(), evidence.details.get("function")
-    if kind == STALE_READ and (
-        STALE_UPDATE.match(evidence.summary) if function is None else function == "cas"
-    ):
-        return "stale-update"
-    return kind
+    kind = slugify(given) or given.strip()
+    return "stale-update" if kind == STALE_READ and evidence.details.get("function") == "cas" else kind
 
 
 def identify_anomaly(checker: str, kind: str) -> tuple[str, str]:

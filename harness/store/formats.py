@@ -1,29 +1,16 @@
-"""The versions of the stored formats, and the refusal of newer ones. docs/compatibility.md lists them.
+"""Today's version of each stored format. docs/compatibility.md lists them, and `upgrade` reads older ones.
 
-A file without a version has version 1. The version is read before the rest, which a newer release may have
-changed in any way. A scenario's version is in `harness.scenarios.scenario`, and that of places.jsonl in
-`harness.faults.places`.
+A file without a version has version 1.
 """
-
-from __future__ import annotations
-
-from contextlib import suppress
-from pathlib import Path
-
-import msgspec
-
-from splitbrain.harness.store import ownership, paths
-from splitbrain.harness.store.errors import NewerFormat, StoreError
 
 TEST = 7
 """test.json. Format 1 has no `judging`; `harness.execution.recheck` completes it. Format 2 has no
 `judging.evidence`, `share`, `roles` or options for Kubernetes, format 3 no `egress` or
 `said.works_without_messages`, format 4 no `fallback` or `origin`, and format 5 no `said.membership.wan`,
 and no `covers_clean_stops` in exemptions. Format 6 has no `lease` or `permits_loss` in its promise."""
-FIRST_TEST_WITH_ORIGIN = 5
 VERDICTS = 7
-"""verdicts.json. Format 1 has no `tested` or `untested`, and `harness.old_messages` derives its codes.
-In format 2, an error has no `former_name`. Format 3 has no excuses, and names failures in English.
+"""verdicts.json. Format 1 has no `tested`, `untested` or codes.
+Format 2 names crashes as release 0.3.0 did. Format 3 has no excuses, and names failures in English.
 Format 4 has no `doubts` or findings in verdicts, and no `mismatch` in standings. Format 5 has no periods in
 exits, and no `start_line_name` in errors. Format 6 has no `hint`."""
 HISTORY = 6
@@ -36,8 +23,8 @@ TRACE = 1
 """protocol.jsonl. test.json holds its version too."""
 DIGEST = 4
 """A line of runs.jsonl. Each line has a version, because the files of several stores can be concatenated.
-Format 1 has no `causes` or `former_names`, format 2 names crashes as release 0.3.0 did, and format 3 has no
-`fallback` or `symptom_names`, and English names in place of keys."""
+Format 1 has no `causes`, format 2 names crashes as release 0.3.0 did, and format 3 has no
+`fallback`, and English names in place of keys."""
 NIGHT = 7
 """night.json. Format 1 has no hunts, format 2 no codes, format 3 no `--egress` or `role`, and format 4 no
 `fallback` or `symptom_names`, and English names in place of keys. Format 5 has no `mismatch` in standings,
@@ -68,74 +55,35 @@ SAMPLES = 2
 """samples.json. Format 1 has 0 in place of a figure that was not measured."""
 SIGHTINGS = 1
 """sightings.json."""
+SCENARIO = 9
+"""Version 2 added `healed`, `rejoined` and `lookups`, and version 3 `script`. Version 4 added `client`,
+`assertions`, `names` and `placement`, version 5 `startup`, and version 6 `script.background`. Version 7
+added `egress` in `placement`, the `key` of faults and steps, `wait` and `overlaps`. It also covers what 0.3.0
+wrote as version 6: `request` and `terminate` faults, and `names` without `placement`. Version 8 added
+`optional`, `key`, `origin`, `own_kinds`, and a key in `script.symptom`. Version 9 added the fault
+`readdress`, the action `error` of `request`, and `kept_disks` in power cuts."""
+KEPT_FAILURE = 2
+"""failure.toml. Format 1 has no `consequences`, `lost_before`, `lost_after` or `lost_while_down`."""
 
-_BY_FILE = {
+NEWEST = {
     "test.json": TEST,
     "verdicts.json": VERDICTS,
+    "history.jsonl": HISTORY,
+    "protocol.jsonl": TRACE,
+    "runs.jsonl": DIGEST,
     "night.json": NIGHT,
+    "variants.json": VARIANTS,
+    "calls.json": CALLS,
     "repeats.json": REPEATS,
     "setup.json": SETUP,
+    "redactions.jsonl": SECRET_INDEX,
+    "options.json": PRIVATE_OPTIONS,
+    "crash.image": CRASH_IMAGE,
+    "places.json": PLACES,
+    "report.html": EMBEDDED_RUN,
+    "samples.json": SAMPLES,
+    "sightings.json": SIGHTINGS,
+    "scenario.json": SCENARIO,
+    "failure.toml": KEPT_FAILURE,
 }
-
-
-class _FormatHeader(msgspec.Struct):
-    format: int = 1
-    history_format: int = 1
-    trace_format: int = 1
-
-
-def reject_newer_format(place: object, data: bytes, newest_supported: int) -> None:
-    """Raise NewerFormat if the `format` field of the JSON in `data` is greater than `newest_supported`.
-
-    Malformed JSON is ignored.
-    """
-    if (found := _parse_header(data).format) > newest_supported:
-        raise NewerFormat(place, found, newest_supported)
-
-
-def check_file_format(path: Path, data: bytes) -> None:
-    """Raise NewerFormat if a file of the store has a format version that is too new for this release.
-
-    `data` is the content of the file at `path`. If it also records the format versions of history.jsonl and
-    protocol.jsonl, as test.json does, those are checked too.
-    """
-    if path.name not in _BY_FILE:
-        return
-    header = _parse_header(data)
-    for file, found, known in (
-        (path, header.format, _BY_FILE[path.name]),
-        (path.with_name("history.jsonl"), header.history_format, HISTORY),
-        (path.with_name("protocol.jsonl"), header.trace_format, TRACE),
-    ):
-        if found > known:
-            raise NewerFormat(file, found, known)
-
-
-def check_directory_formats(directory: Path) -> None:
-    """Raise NewerFormat if the directory of a run or a night has a file that a newer release wrote."""
-    for name in _BY_FILE:
-        check_file_format(directory / name, _read_bytes(directory / name))
-
-
-def check_store_formats(root: Path) -> None:
-    """Raise NewerFormat if a newer release wrote any of the store's runs, nights or lines of runs.jsonl."""
-    summaries = ownership.find_run_summaries(root)
-    if not summaries.exists() and ownership.is_own_file(root / "index.html"):
-        summaries = root / "runs.jsonl"  # a newer release may have changed it beyond recognition
-    for line in _read_bytes(summaries).splitlines():
-        reject_newer_format(summaries, line, DIGEST)
-    for inner in (root, *ownership.list_inner_stores(root)):
-        for directory in (*ownership.list_nights(inner), *ownership.iter_runs(inner)):
-            check_directory_formats(directory)
-
-
-def _read_bytes(path: Path) -> bytes:
-    with suppress(OSError, StoreError):
-        return paths.require_safe_path(path).read_bytes()
-    return b""
-
-
-def _parse_header(data: bytes) -> _FormatHeader:
-    with suppress(msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
-        return msgspec.json.decode(data, type=_FormatHeader)
-    return _FormatHeader()
+"""The versions by the usual name of their file."""

@@ -21,7 +21,7 @@ Rules
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from functools import lru_cache
 from itertools import filterfalse, islice, takewhile
@@ -30,15 +30,14 @@ from typing import Annotated, Literal
 
 import msgspec
 
-from splitbrain.harness import old_messages, store
+from splitbrain.harness import store
 from splitbrain.harness.faults.plan import FaultPlan, NemesisError
 from splitbrain.harness.faults.plan_text import parse_plan
 from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.secrecy import Secrets
 from splitbrain.harness.store import Outcome, StoreError, file_locks, formats, paths, redaction
 from splitbrain.harness.store.checklist import Cell, ChecklistRecord
-from splitbrain.harness.store.failure_kinds import format_title, get_row
-from splitbrain.harness.store.former_names import map_successors, translate_name
+from splitbrain.harness.store.failure_kinds import format_title
 from splitbrain.harness.store.impact import Exercise, Impact
 from splitbrain.harness.store.ownership import is_night
 from splitbrain.harness.store.records import FailureRecord
@@ -174,10 +173,8 @@ class TrialRecord(msgspec.Struct, kw_only=True):
     """If the run saw no takeover: the longest loss of replicas at whose end the rest did not serve."""
     workload_symptoms: list[str] = []
     """Those of `symptoms` that the hunt keeps apart from the same symptom in other workloads."""
-    former_names: dict[str, str] | None = None
-    """`signatures.map_former_names` of the run; None if an earlier release recorded it."""
     symptom_names: dict[str, list[str]] = {}
-    """The names that release 0.4.0 has for each key. Empty if the keys were translated from such names."""
+    """The English names of each key, which `--json` prints."""
     images: ImageStatistics | None = None
     losses: dict[str, int] = {}
     """The number of lost writes for each of the `symptoms` that has any."""
@@ -187,17 +184,6 @@ class TrialRecord(msgspec.Struct, kw_only=True):
     """What the clients saw, if the run belongs to a cell of the checklist."""
     promised_entries: dict[str, bool] = {}
     """For each entry of the user's promise of availability, whether the run has tested it."""
-
-    def rename(self, find_keys: Callable[[str], Sequence[str]]) -> None:
-        """Replace each symptom by the keys that it may mean, or by the first where only one fits."""
-        self.symptoms, self.workload_symptoms = (
-            [*dict.fromkeys(key for old in names for key in find_keys(old))]
-            for names in (self.symptoms, self.workload_symptoms)
-        )
-        for one in self.failures:
-            one.symptom, one.follows = find_keys(one.symptom)[0], find_keys(one.follows)[0]
-        if self.images is not None:
-            self.images.symptom = find_keys(self.images.symptom)[0]
 
     @property
     def causes(self) -> list[str]:
@@ -313,10 +299,6 @@ class EntryRecord(msgspec.Struct, kw_only=True):
     """The cell of the checklist that the trial tests. A second attempt is another entry."""
     is_advisory: bool = False
     """Whether the trial's failures are only findings, because the user has not named its fault."""
-
-    def __post_init__(self) -> None:
-        self.reason_code = self.reason_code or old_messages.derive_reason_code(self.reason)
-        self.priority = self.priority or old_messages.derive_priority(self.because)
 
     @property
     def redacted_options(self) -> list[str]:
@@ -520,18 +502,6 @@ class NightRecord(msgspec.Struct, kw_only=True):
         failed = (run.trial for run in self.list_first_runs(before) if run.outcome in store.FAILED)
         return {name for trial in failed if trial for name in trial.symptoms}
 
-    def rename_crashes(self, run: RunRecord) -> None:
-        """Give the failures that an earlier release recorded the keys that they have in a new run."""
-        if run.trial is None:
-            return
-        crashes, successors = run.trial.former_names or {}, map_successors([run.trial.symptom_names])
-        for trial in (one.trial for entry in self.entries for one in entry.runs):
-            if trial is not None and trial.symptoms and not trial.symptom_names:
-                if trial.former_names is None:
-                    trial.rename(lambda old: [crashes.get(old, old)])
-                # A common key may have been translated rightly, so it stays.
-                trial.rename(lambda old: [old] if get_row(old).sources else successors.get(old, [old]))
-
     def list_first_runs(self, before: str | None = None) -> list[RunRecord]:
         """Return each trial's first run and failed images by their verdicts' times, up to `before`."""
         entries = sorted(self.entries, key=lambda one: one.judged_seconds)
@@ -619,17 +589,7 @@ def _load_night_record(folder: Path) -> NightRecord:
             msgspec.convert(run.folder, paths.RunPath)
         except msgspec.ValidationError:
             raise StoreError(f"{path}: {run.folder!r:.80} is not the name of a run in the store") from None
-    if record.format < 5:
-        for entry in record.entries:
-            entry.unfinished_causes = [*map(translate_name, entry.unfinished_causes)]
-            for run in entry.runs:
-                _translate_names(run)
     return record
-
-
-def _translate_names(run: RunRecord) -> None:
-    if run.trial is not None:
-        run.trial.rename(lambda name: [translate_name(name, run.outcome in store.FAILED)])
 
 
 def is_running(folder: Path) -> bool:
@@ -649,7 +609,7 @@ class NightRecordWriter:
         self.folder, self.is_resumed = folder, record is None
         for directory in (folder, folder / "output"):
             paths.require_safe_directory_entries(directory)
-        formats.check_directory_formats(folder)
+        store.check_directory_formats(folder)
         try:
             self._file = (folder / "lock").open("wb")
         except OSError as error:
@@ -660,7 +620,6 @@ class NightRecordWriter:
         try:
             # Load only now, because the lock's last holder may have written until it released it.
             self.record = record or _load_night_record(folder)
-            self.record.format = formats.NIGHT  # an older night now has keys
             self.save()
         except StoreError:
             self.close()

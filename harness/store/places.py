@@ -24,6 +24,7 @@ import msgspec
 
 from splitbrain.harness import store
 from splitbrain.harness.store import StoreError, file_locks, formats, marking, ownership, paths
+from splitbrain.harness.store.upgrade import upgrade
 
 PLACES_MAX = 2000
 """The most places of one kind in a table."""
@@ -103,8 +104,7 @@ def read_table(path: Path) -> PlaceTable:
     try:
         with paths.require_safe_path(path).open("rb") as file:
             data = file.read(_BYTES_MAX)
-        formats.reject_newer_format(path, data, formats.PLACES)
-        return msgspec.json.decode(data, type=PlaceTable)
+        return msgspec.json.decode(upgrade("places.json", data, path), type=PlaceTable)
     except FileNotFoundError:
         return PlaceTable()
     except (OSError, msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
@@ -120,7 +120,6 @@ def edit_table(path: Path) -> Iterator[PlaceTable]:
             if not file_locks.acquire(lock, seconds=_LOCK_SECONDS):
                 raise StoreError(f"{path}: another hunt keeps it locked; end that hunt, or let it continue")
             yield (table := read_table(path))
-            table.format = formats.PLACES
             if not ownership.write_file(path, msgspec.json.encode(table)):
                 raise StoreError(f"{path}: splitbrain did not make this file; move it, or use another store")
     except OSError as error:

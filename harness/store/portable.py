@@ -27,8 +27,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from splitbrain.harness.store import checkouts
-from splitbrain.harness.store.formats import FIRST_TEST_WITH_ORIGIN
-from splitbrain.harness.store.spec import BaseSpec, Origin
+from splitbrain.harness.store.spec import UNKNOWN_ORIGIN, BaseSpec, Origin
 from splitbrain.harness.store.spec_paths import (
     AnySpec,
     Role,
@@ -45,8 +44,6 @@ PROJECT, PYTHON, VENV = "{project}", "{python}", "{venv}"
 _PROJECT_PATH = re.compile(r"\{project\}((?:/\.\.(?![^/]))*)")
 _PLACEHOLDER = re.compile(r"\{(project|python|venv)((?:\|literal)*)\}")
 _ABSOLUTE_PATH = re.compile(r"(?:^|(?<=[\s=,'\"]))/[^\s,:'\"]+")
-_FIRST_WITH_ORIGIN = {"version": 8, "format": FIRST_TEST_WITH_ORIGIN}
-"""The versions of scenarios and of test.json from which a missing origin means that none is needed."""
 _IMPLIED = ("client", "assertions", "compose", "manifests", "image", "services", "share", "egress", "tls")
 
 
@@ -203,8 +200,11 @@ def _has_module(directory: Path, name: str) -> bool:
 def resolve(spec: AnySpec, directory: Path) -> AnySpec:
     """Return the description from a file in `directory` with this checkout's paths and today's client."""
     origin, directory = spec.origin, directory.resolve()
-    if origin is None:
-        return _resolve_without_origin(spec, directory)
+    if origin == UNKNOWN_ORIGIN and not is_system_file(spec.system):
+        spec = replace(spec, origin=None)
+        return _apply_move(spec, *move) if (move := next(_guess_moves(spec, directory), None)) else spec
+    if origin is None or origin == UNKNOWN_ORIGIN:
+        return _resolve_without_origin(replace(spec, origin=None), directory)
     if origin.is_resolved:
         return spec
     stored = _drop_fields(spec, origin.implied)
@@ -274,10 +274,7 @@ def _read_implied_fields(system: str, chosen: dict[str, Any]) -> dict[str, Any]:
 def _resolve_without_origin(spec: AnySpec, directory: Path) -> AnySpec:
     """Look for the system file around the file, and replace the directory in which the run found it."""
     if not is_system_file(spec.system):
-        fields = get_fields(spec)
-        is_old = any(fields.get(name, first) < first for name, first in _FIRST_WITH_ORIGIN.items())
-        move = next(_guess_moves(spec, directory), None) if is_old else None
-        return _apply_move(spec, *move) if move else spec
+        return spec
     system = Path(spec.system)
     if system.is_absolute():
         link = str(system.parent)

@@ -14,6 +14,7 @@ from splitbrain.harness.history import op
 from splitbrain.harness.secrecy import Secrets
 from splitbrain.harness.store import paths, redaction, secret_index
 from splitbrain.harness.store.records import Results, TestRecord
+from splitbrain.harness.store.upgrade import upgrade
 
 PRIVATE = (
     *(
@@ -65,12 +66,13 @@ class PublicFiles:
         secrets = self.secrets
         if name == "history.jsonl":
             return _hide_in_history(data, secrets)
-        if name == "test.json":  # earlier releases hid less in this record and the next
+        if name in ("test.json", "verdicts.json"):  # earlier releases hid less in these
+            data = upgrade(name, data, self.directory / name)
+            if name == "verdicts.json":
+                return _hide_in_json(data, Results, secrets.hide_in, secrets)
             return _hide_in_json(
                 data, TestRecord, lambda one: redaction.hide_in_record(one, secrets), secrets
             )
-        if name == "verdicts.json":
-            return _hide_in_json(data, Results, secrets.hide_in, secrets)
         if not secrets.find(data):
             return data
         if not name.endswith((".json", ".jsonl")):

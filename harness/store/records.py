@@ -9,7 +9,6 @@ from typing import Literal
 import msgspec
 
 from splitbrain.harness.log_errors.record import LoggedError
-from splitbrain.harness.old_messages import derive_problem_fields
 from splitbrain.harness.store import formats
 from splitbrain.harness.store.exits import ExitRecord
 from splitbrain.harness.store.spec import Spec
@@ -39,8 +38,6 @@ forbids, such as stale reads where freshness is not promised."""
 
 FAILED: frozenset[Outcome] = frozenset({"invalid", "crashed", "no liveness"})
 """Outcomes that are evidence against the system. Those in neither `KEPT` nor `FAILED` are inconclusive."""
-
-FORMAT = formats.TEST
 
 
 class FaultChartStyleRecord(msgspec.Struct, kw_only=True):
@@ -87,6 +84,10 @@ class VerdictSettingsRecord(msgspec.Struct, kw_only=True):
     """Groups of fault kinds. At least one fault of each group had to take effect."""
     evidence: bool = False
     """Whether the run collected the evidence that a pass needs."""
+    collects_evidence: bool = True
+    """False if the run's release could not collect such evidence."""
+    judges_convergence: bool = True
+    """False if the run's release did not wait until replicas that differ could be told from lost writes."""
 
 
 class CapacityRecord(msgspec.Struct, frozen=True, kw_only=True):
@@ -110,8 +111,7 @@ class TestRecord(Spec, frozen=True, kw_only=True):
 
     __test__ = False  # otherwise pytest would collect this class as a test
 
-    format: int = 1
-    """`FORMAT` once the run has started."""
+    format: int = formats.TEST
     history_format: int = formats.HISTORY
     trace_format: int = formats.TRACE
     name: str
@@ -157,6 +157,8 @@ class TestRecord(Spec, frozen=True, kw_only=True):
         return replace(super().build_system_options(nodes, adopted=adopted), roles=self.roles)
 
 
+UNCLASSIFIED = "unclassified"
+"""The code of a problem of which only the text is known, such as an exception in an adapter."""
 CUT_OFF = "cut-off"
 """The code of the problem "interrupted" if the end of a hunt's budget has stopped the run."""
 UNCONFIRMED = "unconfirmed-image"
@@ -181,8 +183,7 @@ class ProblemRecord(msgspec.Struct, kw_only=True):
 
     def __post_init__(self) -> None:
         if self.code is None:
-            for name, value in derive_problem_fields(self.kind, self.message).items():
-                setattr(self, name, getattr(self, name) or value)
+            self.code, self.detail = UNCLASSIFIED, self.detail or self.message.strip().partition("\n")[0]
 
 
 class FailureRecord(msgspec.Struct, kw_only=True):

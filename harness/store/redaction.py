@@ -26,6 +26,7 @@ from splitbrain.harness.secrecy.context import redact_text as redact_text
 from splitbrain.harness.store import formats, paths
 from splitbrain.harness.store.records import TestRecord
 from splitbrain.harness.store.spec import BaseSpec
+from splitbrain.harness.store.upgrade import upgrade
 from splitbrain.harness.systems import Options
 
 CONFIG_SUFFIXES = frozenset(
@@ -184,8 +185,9 @@ def restore_options(record: TestRecord, directory: Path) -> TestRecord:
     if paths.may_open_path(path, directory):
         with suppress(OSError, msgspec.MsgspecError, ValueError):
             data = paths.require_safe_path(path).read_bytes()
-            formats.reject_newer_format(path, data, formats.PRIVATE_OPTIONS)
-            kept = msgspec.structs.asdict(msgspec.json.decode(data, type=_FreeOptions))
+            kept = msgspec.structs.asdict(
+                msgspec.json.decode(upgrade(path.name, data, path), type=_FreeOptions)
+            )
             hidden = (name for name in kept if name != "format" and HIDDEN in str(getattr(record, name)))
             return msgspec.structs.replace(record, **{name: kept[name] for name in hidden})
     return record

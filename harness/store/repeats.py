@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from splitbrain.harness.store import formats, run_directory
 from splitbrain.harness.store.errors import StoreError
 from splitbrain.harness.store.failure_kinds import is_key
-from splitbrain.harness.store.former_names import list_matching_keys, translate_name
+from splitbrain.harness.store.upgrade.failure_names import list_matching_keys, translate_name
 
 FILE = "repeats.json"
 SEED = "seed"
@@ -154,7 +154,7 @@ def _count(number: int, noun: str) -> str:
 
 def write(directory: Path, record: Repeats) -> None:
     """Write the record into a run's directory. Raises StoreError."""
-    run_directory.write(directory / FILE, replace(record, format=formats.REPEATS))
+    run_directory.write(directory / FILE, record)
 
 
 def read(directory: Path) -> Repeats | None:

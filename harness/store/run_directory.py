@@ -15,7 +15,6 @@ import msgspec
 from splitbrain.harness.secrecy import Secrets, process
 from splitbrain.harness.store import (
     file_locks,
-    formats,
     marking,
     ownership,
     paths,
@@ -24,12 +23,12 @@ from splitbrain.harness.store import (
     secret_index,
 )
 from splitbrain.harness.store.errors import StoreError, make_unwritable_error
-from splitbrain.harness.store.former_names import translate_results
 from splitbrain.harness.store.records import (
     Results,
     TestRecord,
 )
 from splitbrain.harness.store.spec import CORE_WORKLOADS
+from splitbrain.harness.store.upgrade import upgrade
 
 ADAPTER, WORKLOAD = "adapter.py", "workload.py"
 """The names of the copied source files in a run's directory."""
@@ -99,8 +98,7 @@ def write_test_record(directory: Path, record: TestRecord) -> None:
     """Write the record to the run's test.json, with its secrets hidden. Raises StoreError."""
     secrets = process.get_run_secrets(directory) or Secrets()
     public = redaction.hide_in_record(record, secrets)
-    # An earlier release's record has the paths of an unknown working directory.
-    if record.origin.is_resolved if record.origin else record.format >= formats.FIRST_TEST_WITH_ORIGIN:
+    if record.origin is None or record.origin.is_resolved:
         origin = portable.build_record_origin(record, directory)
         public = msgspec.structs.replace(public, origin=origin)
     write(directory / "test.json", public)
@@ -146,7 +144,7 @@ def explain_absent_history(record: TestRecord | None) -> str:
 
 def read_results(directory: Path) -> Results:
     """Read verdicts.json. Raises StoreError; FileNotFoundError if the run has no verdict."""
-    return translate_results(read(directory / "verdicts.json", Results))
+    return read(directory / "verdicts.json", Results)
 
 
 def list_runs(root: Path) -> list[Path]:
@@ -170,14 +168,13 @@ def write(path: Path, value: msgspec.Struct) -> None:
 
 
 def read(path: Path, kind: type[_Record]) -> _Record:
-    """Read a JSON file, and decode it as the type `kind`.
+    """Read a JSON file of any release, and decode it as the type `kind`.
 
     Raises FileNotFoundError if there is no such file, and StoreError if it cannot be read or decoded.
     """
     try:
         data = paths.require_safe_path(path).read_bytes()
-        formats.check_file_format(path, data)
-        return msgspec.json.decode(data, type=kind)
+        return msgspec.json.decode(upgrade(path.name, data, path), type=kind)
     except FileNotFoundError:
         raise
     except (OSError, msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:

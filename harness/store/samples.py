@@ -14,6 +14,7 @@ import msgspec
 
 from splitbrain.harness.store import formats, paths
 from splitbrain.harness.store.errors import StoreError
+from splitbrain.harness.store.upgrade import upgrade
 
 FILE = "samples.json"
 
@@ -65,8 +66,7 @@ def read(directory: Path) -> SampleRecord | None:
         data = paths.require_safe_path(path).read_bytes()
     except FileNotFoundError:
         return None
-    formats.reject_newer_format(path, data, formats.SAMPLES)
     try:
-        return msgspec.json.decode(data, type=SampleRecord)
+        return msgspec.json.decode(upgrade(FILE, data, path), type=SampleRecord)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
         raise StoreError(f"{path} is damaged: {error}; delete it to do without the samples") from error

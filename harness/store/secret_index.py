@@ -26,6 +26,7 @@ from splitbrain.harness.store import formats, paths, setup_record
 from splitbrain.harness.store.errors import StoreError
 from splitbrain.harness.store.redaction import CONFIG_SUFFIXES, open_privately
 from splitbrain.harness.store.setup_record import SecretPosition, SetupRecord
+from splitbrain.harness.store.upgrade import upgrade
 
 FILE = "redactions.jsonl"
 
@@ -107,8 +108,7 @@ def _read_lines(directory: Path) -> list[_Line]:
     with suppress(OSError), paths.require_safe_path(directory / FILE).open("rb") as file:
         for line in file:
             with suppress(msgspec.MsgspecError, ValueError, RecursionError):  # a kill may cut the last one
-                formats.reject_newer_format(directory / FILE, line, formats.SECRET_INDEX)
-                lines.append(msgspec.json.decode(line, type=_Line))
+                lines.append(msgspec.json.decode(upgrade(FILE, line, directory / FILE), type=_Line))
     return lines
 
 

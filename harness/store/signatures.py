@@ -17,7 +17,6 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from splitbrain.harness.old_messages import UNCLASSIFIED
 from splitbrain.harness.store import FAILED, KEPT, ProblemRecord, Results
 from splitbrain.harness.store.anomalies import list_deciding_verdicts
 from splitbrain.harness.store.failure_kinds import ALLOWED_SUFFIX as ALLOWED_SUFFIX
@@ -36,16 +35,14 @@ from splitbrain.harness.store.failure_kinds import DIVERGED as DIVERGED
 from splitbrain.harness.store.failure_kinds import LACKS_EVIDENCE as LACKS_EVIDENCE
 from splitbrain.harness.store.failure_kinds import NOT_RECOVERED as NOT_RECOVERED
 from splitbrain.harness.store.failure_kinds import NOT_SET_UP as NOT_SET_UP
-from splitbrain.harness.store.failures import NAME_MAX, Failure, list_all_failures, list_verdict_failures
+from splitbrain.harness.store.failures import NAME_MAX, Failure, list_all_failures
 from splitbrain.harness.store.failures import strip_run_specific_details as strip_run_specific_details
-from splitbrain.harness.store.former_names import (
-    NAMES_BY_SOURCE,
+from splitbrain.harness.store.records import UNCLASSIFIED
+from splitbrain.harness.store.upgrade.failure_names import (
     get_symptom_name,
-    list_former_names,
     list_matching_keys,
     map_symptom_names,
 )
-from splitbrain.harness.store.former_names import map_former_names as map_former_names
 from splitbrain.harness.systems.known import KnownResult
 from splitbrain.harness.verdict import LIVENESS_EXCUSES, Verdict
 
@@ -126,13 +123,6 @@ def list_failure_signatures(results: Results) -> list[str]:
     """Return `list_keys` under the names of release 0.4.0, which `--json` keeps as `symptoms`."""
     names = map_symptom_names(list_red_failures(results))
     return [*dict.fromkeys(get_symptom_name(names, key) for key in list_keys(results))]
-
-
-def list_verdict_anomaly_names(verdict: Verdict) -> list[str]:
-    """Return a verdict's failures under the names of release 0.4.0."""
-    names = [list_former_names(one)[0] for one in list_verdict_failures(verdict)]
-    # A specific name makes the checker's general one redundant.
-    return [name for name in names if name != NAMES_BY_SOURCE.get(verdict.checker)] or names
 
 
 def split_by_symptom(results: Results) -> dict[str, Results]:

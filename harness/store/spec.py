@@ -38,6 +38,10 @@ class Origin(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, repr
         return os.path.isabs(self.project)
 
 
+UNKNOWN_ORIGIN = Origin(project="")
+"""The origin of a file that has the paths of an unknown working directory."""
+
+
 class BaseSpec(msgspec.Struct, frozen=True, kw_only=True):
     """The run settings that `Spec`, `SweepPlan` and `Scenario` have in common."""
 

@@ -7,6 +7,7 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.harness.store import formats, paths
+from splitbrain.harness.store.upgrade import upgrade
 
 FILE = "variants.json"
 
@@ -27,5 +28,4 @@ def read_variants(directory: Path) -> dict[str, list[str]]:
         data = paths.require_safe_path(directory / FILE).read_bytes()
     except FileNotFoundError:
         return {}
-    formats.reject_newer_format(directory / FILE, data, formats.VARIANTS)
-    return msgspec.json.decode(data, type=_Record).variants
+    return msgspec.json.decode(upgrade(FILE, data, directory / FILE), type=_Record).variants

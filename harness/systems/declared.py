@@ -152,7 +152,7 @@ def get_unknown_bug_error(system: System, bug: str) -> str | None:
     """Return an error message if `bug` is not one of the deliberate bugs in `system.list_deliberate_bugs()`,
     and otherwise None."""
     known = system.list_deliberate_bugs()
-    if bug in known or getattr(system, "_new_bug_names", {}).get(bug) in known:
+    if bug in known:
         return None
     if not known:
         return f"there are none to be put into {system.name}"

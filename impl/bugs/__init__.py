@@ -20,7 +20,6 @@ import re
 from functools import cache, partial
 from typing import Any
 
-from splitbrain._compat.moved import NEW_BUG_NAMES
 from splitbrain.impl.bugs import (
     coordination,
     features,
@@ -59,11 +58,6 @@ def list_bugs() -> dict[str, Any]:
     }
 
 
-def find_bug_class(name: str) -> Any | None:
-    """Return the class of the bug `name`, or None if there is no such bug. A bug's former names work too."""
-    return list_bugs().get(NEW_BUG_NAMES.get(name, name))
-
-
 def describe_bug(bug_class: type) -> str:
     """Return the description of the bug class `bug_class`: the first paragraph of its docstring, without the
     prefix "Bug N."."""
@@ -73,9 +67,7 @@ def describe_bug(bug_class: type) -> str:
 
 def make_agent_factory(name: str) -> AgentFactory:
     """Return a factory of agents that have the bug `name`. Raises KeyError if there is no such bug."""
-    part = find_bug_class(name)
-    if part is None:
-        raise KeyError(name)
+    part = list_bugs()[name]
     if issubclass(part, Agent):
         return partial(part)
     parameter = next(_PARTS[kind] for kind in _PARTS if issubclass(part, kind))

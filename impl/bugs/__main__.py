@@ -26,7 +26,7 @@ def list_bugs_or_run_agent(arguments: Sequence[str]) -> int:
         for name, part in bugs.list_bugs().items():
             sys.stdout.write(f"{name}: {bugs.describe_bug(part)}\n")
         return 0
-    if bugs.find_bug_class(arguments[0]) is None:
+    if arguments[0] not in bugs.list_bugs():
         sys.stderr.write(f"no bug {arguments[0]!r}: without arguments all are listed\n")
         return USAGE_ERROR
     return main(list(arguments[1:]), agent=bugs.make_agent_factory(arguments[0]))

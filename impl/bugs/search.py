@@ -14,7 +14,7 @@ import traceback
 from random import Random
 from typing import Any
 
-from splitbrain.impl.bugs import find_bug_class
+from splitbrain.impl.bugs import list_bugs
 from splitbrain.impl.gossip import Gossip
 from splitbrain.impl.raft import Raft
 from splitbrain.impl.raft.types import MILLISECOND_NS
@@ -42,7 +42,7 @@ def main(arguments: list[str]) -> int:
     options = parser.parse_args(arguments)
     core, simulate = _CORES[options.core]
     if options.bug:
-        if (part := find_bug_class(options.bug)) is None:
+        if (part := list_bugs().get(options.bug)) is None:
             parser.error(f"there is no bug {options.bug!r}")
         core = part if issubclass(part, core) else core
     for seed in range(options.seed, options.seed + options.count):

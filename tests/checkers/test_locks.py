@@ -156,12 +156,10 @@ def test_a_lock_that_nobody_can_still_have_is_free(recorded: Recorded) -> None:
     assert "recovery" in verdict.details["excused by"]
 
 
-@pytest.mark.parametrize(
-    ("error", "valid"), [("n2: nothing listens on port 8500", "valid"), ("taken", "invalid")]
-)
+@pytest.mark.parametrize(("error", "valid"), [("no-connection", "valid"), ("refused", "invalid")])
 def test_a_refused_connection_does_not_show_a_stuck_lock(error: str, valid: str) -> None:
     events = [(0, "invoke", None), (1, "ok", None), (8, "invoke", None), (9, "fail", error)]
-    ops = [Op(n, at * 10**9, kind, n // 2, "acquire", error=why) for n, (at, kind, why) in enumerate(events)]
+    ops = [Op(n, at * 10**9, kind, n // 2, "acquire", code=why) for n, (at, kind, why) in enumerate(events)]
     assert Locks(free_seconds=3).check(History(ops)).valid == valid
 
 

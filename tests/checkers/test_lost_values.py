@@ -5,7 +5,7 @@ import pytest
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.store.failures import list_verdict_failures
-from splitbrain.harness.store.former_names import list_former_names
+from splitbrain.harness.store.upgrade.failure_names import list_former_names
 
 SEEN = "a=1 a=2 a?2 b?2 c?2"
 

@@ -9,7 +9,6 @@ from splitbrain.checkers.availability import Availability
 from splitbrain.checkers.performance import Performance
 from splitbrain.checkers.stats import Stats
 from splitbrain.harness.history import NEMESIS, History
-from splitbrain.harness.systems.clients import NOT_SENT
 
 Recorded = Callable[..., History]
 
@@ -56,22 +55,24 @@ def test_a_late_first_success_is_a_failure_only_with_proof_from_the_deadline(
 
 
 @pytest.mark.parametrize(
-    ("f", "error", "valid"),
+    ("f", "code", "valid"),
     [
-        ("txn", "no client: Connection refused", "invalid"),
-        ("txn", "no client within 5 s", "invalid"),
-        ("acquire", "n1: nothing listens on port 8500", "invalid"),
-        ("txn", "another transaction came in between", "unknown"),
-        ("poll", "no notification arrived", "unknown"),
-        ("delete", f"{NOT_SENT}: its clients have no `delete`", "unknown"),
+        ("txn", "no-connection", "invalid"),
+        ("acquire", "no-connection", "invalid"),
+        ("txn", None, "unknown"),
+        ("poll", None, "unknown"),
+        ("delete", "not-sent", "unknown"),
     ],
 )
 def test_the_error_of_a_failure_at_the_deadline_decides_whether_it_is_proof(
-    recorded: Recorded, f: str, error: str, valid: str
+    recorded: Recorded, f: str, code: str | None, valid: str
 ) -> None:
     history = recorded(*KILL, *operation(10.8, 1, "fail"), *operation(60, 2, "ok"))
     ops = list(history.ops)
-    ops[4:6] = msgspec.structs.replace(ops[4], f=f), msgspec.structs.replace(ops[5], f=f, error=error)
+    ops[4:6] = (
+        msgspec.structs.replace(ops[4], f=f),
+        msgspec.structs.replace(ops[5], f=f, error="no", code=code),
+    )
     assert Availability(recovery=5).check(History(ops)).valid == valid
 
 

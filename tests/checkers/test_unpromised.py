@@ -176,7 +176,7 @@ def test_a_fault_that_ends_the_promise_of_recovery_excuses_only_later_crashes(at
     run = history(("add", 1), *fault("power", "n1"), ("read", [1]))
     assert (
         check_history_and_decide_outcome(
-            run, [checker], [Problem("crash", "n3 ended on its own", at)]
+            run, [checker], [Problem("crash", "n3 ended on its own", at, node="n3")]
         ).outcome
         == outcome
     )

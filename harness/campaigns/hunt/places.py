@@ -74,7 +74,6 @@ from splitbrain.harness.store.night import EntryRecord, NightRecord, PlaceCovera
 from splitbrain.harness.store.places import PlaceRecord, PlaceTable, Route
 from splitbrain.harness.terminal import make_printable
 from splitbrain.harness.worlds.cluster import CLIENT
-from splitbrain.harness.worlds.file_calls import classify_file
 from splitbrain.nemesis.sampler import PlanSampler
 
 AIMED = "places"
@@ -139,7 +138,6 @@ class PlaceSearch:
         self.table = PlaceTable()
         try:
             self.table = places.read_table(self._path)
-            _mask_old_calls(self.table)
         except StoreError as error:
             self._abandon_file(error)
 
@@ -150,7 +148,6 @@ class PlaceSearch:
         if self._kinds and has_places and entry.cell is None:  # a cell is too slow and too light for a route
             try:
                 with places.edit_table(self._path) if self._path else nullcontext(self.table) as table:
-                    _mask_old_calls(table)
                     self._add_trial(table, entry)
                 self.table = table
             except StoreError as error:
@@ -435,12 +432,3 @@ def _list_real_tries(planned: list[tuple[str, str]], armed: list[tuple[str, str]
         for label, entry in planned
         if _get_kind(label) != REQUEST.name and (label in labels or _get_kind(label) not in noted_kinds)
     ]
-
-
-def _mask_old_calls(table: PlaceTable) -> None:
-    """Keep one of the calls that differ only in a random name. Format 1 has a place for each."""
-    if table.format == 1:
-        table.places = {
-            re.sub(r"\A(call:\S+ \S+ )(.*)", lambda found: found[1] + classify_file(found[2]), label): place
-            for label, place in table.places.items()
-        }

@@ -13,16 +13,15 @@ from __future__ import annotations
 
 import os
 import re
-from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Collection, Iterable, Iterator
+from contextlib import contextmanager, suppress
 from functools import lru_cache
 from pathlib import Path
 from typing import IO, Any
 
 import msgspec
 
-from splitbrain.harness import old_messages, store
+from splitbrain.harness import store
 from splitbrain.harness.campaigns.index.conditions import Conditions, collect_conditions
 from splitbrain.harness.secrecy import Secrets
 from splitbrain.harness.store import (
@@ -35,11 +34,12 @@ from splitbrain.harness.store import (
     ownership,
     paths,
 )
-from splitbrain.harness.store.former_names import map_successors, map_symptom_names, translate_name
 from splitbrain.harness.store.redaction import redact_argument
-from splitbrain.harness.store.signatures import list_keys, list_red_failures, map_former_names
+from splitbrain.harness.store.signatures import list_keys
 from splitbrain.harness.store.spec import IDLE
 from splitbrain.harness.store.standings import Standing, count_outcome
+from splitbrain.harness.store.upgrade import upgrade
+from splitbrain.harness.store.upgrade.runs import correct_outcome
 
 FILE = "runs.jsonl"
 """The name of the file in the store."""
@@ -54,8 +54,7 @@ _SUMMARY_LENGTH_MAX = 400
 class RunSummary(msgspec.Struct, kw_only=True, omit_defaults=True, gc=False):
     """The summary of one run, as stored in one line of the store's runs.jsonl."""
 
-    format: int | None = None
-    """None in lines that were written before they had a version, which have format 1."""
+    format: int = 1
     run: paths.RunPath
     """The run's directory in the store: "register-partition/20261217T213629"."""
     night: paths.Stamp
@@ -79,12 +78,6 @@ class RunSummary(msgspec.Struct, kw_only=True, omit_defaults=True, gc=False):
     """The metrics that were measured, by the keys of `FIGURES`."""
     causes: dict[str, str] = {}
     """For a hunt's run, the symptoms that are no consequence of another one, each with its evidence."""
-    former_names: dict[str, str] = {}
-    """The keys of crashes that releases before 0.4.0 named otherwise, by their former keys."""
-    symptom_names: dict[str, list[str]] = {}
-    """The names that release 0.4.0 has for each key. Empty if the keys were translated from such names."""
-    has_old_crash_names: bool = False
-    """Whether a release before 0.4.0 named the run's crashes."""
     fallback: str = ""
     """`TestRecord.fallback`."""
     conditions: Conditions = Conditions()
@@ -132,11 +125,9 @@ def summarize_run(run: str, night: str, test: TestRecord, results: Results) -> R
 
     `run` is the run's directory, relative to the store. `night` is the name of the night that it belongs to.
     """
-    if _was_wrongly_stored_as_invalid(test, results):
-        results = msgspec.structs.replace(results, outcome="allowed")
+    results = correct_outcome(test, results)
     return RunSummary(
         format=formats.DIGEST,
-        has_old_crash_names=results.format < 3 and any(one.kind == "crash" for one in results.problems),
         run=run,
         night=night,
         system=test.system,
@@ -152,8 +143,6 @@ def summarize_run(run: str, night: str, test: TestRecord, results: Results) -> R
         operations=results.operations,
         figures=_extract_metrics_or_empty(results),
         causes={one.symptom: one.evidence for one in results.failures if not one.follows},
-        former_names=map_former_names(results),
-        symptom_names=map_symptom_names(list_red_failures(results)),
         fallback=test.fallback,
         conditions=collect_conditions(test, results),
         standings=tuple(results.standings),
@@ -165,22 +154,6 @@ def _shorten(text: str) -> str:
     if len(text) <= _SUMMARY_LENGTH_MAX:
         return text
     return text[: _SUMMARY_LENGTH_MAX - 2].rsplit(" ", 1)[0] + " …"
-
-
-def _was_wrongly_stored_as_invalid(test: TestRecord, results: Results) -> bool:
-    """Return whether an old run's stored outcome `invalid` should be read as `allowed`.
-
-    The first release did not have the outcome `allowed`. It stored `invalid` for stale reads, even if the
-    system did not promise fresh ones.
-    """
-    failed = {verdict.checker for verdict in results.verdicts if verdict.valid != "valid"}
-    return (
-        test.said is None
-        and old_messages.is_promise_of_stale_reads(test.promise)
-        and results.outcome == "invalid"
-        and failed == {"linearizable"}
-        and not results.problems
-    )
 
 
 def describe_tested_version(test: TestRecord) -> str:
@@ -323,56 +296,19 @@ _decoder = msgspec.json.Decoder(RunSummary)
 
 def _decode_lines(path: Path, lines: bytes) -> list[RunSummary]:
     """Decode the lines of runs.jsonl into run summaries, skipping damaged lines. Raises NewerFormat."""
+    lines = upgrade(FILE, lines, path)
     try:
         found = _decoder.decode_lines(lines)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
         found = []
         for line in lines.splitlines():
-            try:
+            with suppress(msgspec.DecodeError, UnicodeDecodeError, RecursionError):  # rule 2
                 found.append(_decoder.decode(line))
-            except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-                formats.reject_newer_format(path, line, formats.DIGEST)  # otherwise it is damaged (rule 2)
-    if (newest := max((one.format or 1 for one in found), default=1)) > formats.DIGEST:
-        raise store.NewerFormat(path, newest, formats.DIGEST)
     for one in found:  # release 0.4.0 and earlier ones left secrets in these texts
         one.options, one.said = _hide_in_options(one.options), _hide_in_text(one.said)
         if one.causes:
             one.causes = {name: _hide_in_text(text) for name, text in one.causes.items()}
-        if one.symptoms and not one.symptom_names:
-            _translate_names(one)
     return found
-
-
-def _translate_names(run: RunSummary) -> None:
-    has_failed = run.outcome in store.FAILED
-    run.symptoms = tuple(dict.fromkeys(translate_name(name, has_failed) for name in run.symptoms))
-    run.causes = {translate_name(name, has_failed): text for name, text in run.causes.items()}
-    run.former_names = {translate_name(old): translate_name(new) for old, new in run.former_names.items()}
-    run.has_old_crash_names |= (run.format or 1) < 3
-
-
-def update_old_keys(runs: Sequence[RunSummary]) -> None:
-    """Give the runs of earlier releases the keys that their failures have in later ones of `runs`.
-
-    An old name that covered several keys counts for each of those that the same workload has shown since.
-    """
-    failed = [one for one in runs if one.symptoms]
-    crashes = {(one.system, old): key for one in reversed(failed) for old, key in one.former_names.items()}
-    tests: defaultdict[tuple[str, str], list[RunSummary]] = defaultdict(list)
-    for one in failed:
-        tests[one.system, one.workload].append(one)
-        if crashes and one.has_old_crash_names:
-            for _ in range(1 if one.former_names or one.causes else 2):  # once for each change of the names
-                _rename(one, {old: [crashes.get((one.system, old), old)] for old in one.symptoms})
-    for some in tests.values():
-        if successors := map_successors(one.symptom_names for one in some):
-            for one in (one for one in some if not one.symptom_names):
-                _rename(one, successors)
-
-
-def _rename(run: RunSummary, keys: Mapping[str, Sequence[str]]) -> None:
-    run.symptoms = tuple(dict.fromkeys(key for old in run.symptoms for key in keys.get(old, [old])))
-    run.causes = {keys.get(old, [old])[0]: text for old, text in run.causes.items()}
 
 
 _hide_in_text = lru_cache(4096)(Secrets().hide)

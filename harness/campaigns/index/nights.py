@@ -116,7 +116,6 @@ def read_store(root: Path, kept: RunSummaryFile | None = None) -> StoreSnapshot:
             raise store.make_unwritable_error(root / digests.FILE, error) from error
     nights: dict[str, NightRuns] = {}
     runs = sorted([*known.values(), *new], key=lambda one: one.start_timestamp)
-    digests.update_old_keys(runs)
     for one in runs:
         if one.night not in nights:
             nights[one.night] = NightRuns(one.night)

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, TextIO
 
 from splitbrain.harness import store
 from splitbrain.harness.campaigns.index import digests, nights, unstarted
-from splitbrain.harness.store import StoreError, formats, marking, ownership, paths
+from splitbrain.harness.store import StoreError, marking, ownership, paths
 from splitbrain.harness.store.errors import format_error_without_store_hint
 
 if TYPE_CHECKING:
@@ -109,7 +109,7 @@ def _write_pages(snapshot: StoreSnapshot, names: Sequence[str]) -> None:
 
     folders = [snapshot.root / nights.FOLDER / name for name in names]
     for folder in folders:
-        formats.check_directory_formats(paths.require_safe_path(folder))
+        store.check_directory_formats(paths.require_safe_path(folder))
     for folder in folders:
         marking.prepare_subdirectory(folder.parent)
         folder.mkdir(exist_ok=True)

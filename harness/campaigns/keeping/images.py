@@ -39,13 +39,13 @@ from splitbrain.harness.execution.pool import Observation, delete_node_data
 from splitbrain.harness.faults.kinds import KILL
 from splitbrain.harness.faults.kinds.images import CrashImageRecord, DiskChange, LostChange
 from splitbrain.harness.faults.timeline import list_injected_faults
+from splitbrain.harness.file_patterns import classify_file
 from splitbrain.harness.history import History
 from splitbrain.harness.results import write_results_and_report
 from splitbrain.harness.runner import Run, run_and_check, write_record
 from splitbrain.harness.store import Results, TestRecord, formats
 from splitbrain.harness.store.run_directory import CRASH_IMAGE
 from splitbrain.harness.store.signatures import list_keys
-from splitbrain.harness.worlds.file_calls import classify_file
 
 _POINTS_AT_PLACE = 4
 _POINTS_NEARBY = 8

@@ -215,7 +215,7 @@ def _read_failed_run(path: Path, directory: Path) -> tuple[TestRecord, Results]:
         raise WrongOption(
             f"{path}: it is no run; {remedy}name the directory of one run, such as store/latest"
         )
-    store.formats.check_directory_formats(directory)
+    store.check_directory_formats(directory)
     try:
         results = store.read_results(directory)
     except FileNotFoundError:

@@ -91,5 +91,4 @@ def _read_problems(directory: Path) -> list[Sightings]:
     file = paths.require_safe_path(directory / embedded_run.SIGHTINGS)
     if not file.exists():
         return []
-    formats.reject_newer_format(file, file.read_bytes(), formats.SIGHTINGS)
     return store.read(file, _Record).problems

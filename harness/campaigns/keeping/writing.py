@@ -15,7 +15,7 @@ from pathlib import Path
 from splitbrain.harness.campaigns.keeping.experiments import Experiment
 from splitbrain.harness.kept import DIRECTORY, FILE, entries
 from splitbrain.harness.kept.entries import KeptFailure, Route
-from splitbrain.harness.store import paths
+from splitbrain.harness.store import formats, paths
 from splitbrain.harness.store.failure_kinds import slugify
 from splitbrain.harness.systems.described import is_system_file
 from splitbrain.harness.terminal import make_printable
@@ -48,7 +48,7 @@ def write_entry(
     if is_system_file(system):
         system = os.path.relpath(entries.identify_system(system), directory.resolve())
     text = (
-        f"format = {entries.FORMAT}\n"
+        f"format = {formats.KEPT_FAILURE}\n"
         f'status = "open"  # once it is "fixed", `pytest {DIRECTORY}/` proves that\n'
         f"reason = {_format_value(reason)}\n"
         f"system = {_format_value(system)}\n{_format_route(route)}"
@@ -72,7 +72,7 @@ def add_route(directory: Path, comment: str, route: Route, experiment: Experimen
     with _lock(directory), defer_ctrl_c():
         text = entries.read_entry_text(directory).rstrip("\n") + "\n\n"
         if route.consequences or route.extent.is_bounded:
-            text = re.sub(r"(?m)^(\s*format\s*=\s*)1\b", rf"\g<1>{entries.FORMAT}", text, count=1)
+            text = re.sub(r"(?m)^(\s*format\s*=\s*)1\b", rf"\g<1>{formats.KEPT_FAILURE}", text, count=1)
         text += "".join(f"# {make_printable(line)}\n" for line in textwrap.wrap(comment, 100))
         text += f"[[routes]]\n{_format_route(route)}"
         # The plain name belongs to the first route, even if that has no file.

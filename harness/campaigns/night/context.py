@@ -13,7 +13,7 @@ import msgspec
 from splitbrain.harness import store
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
 from splitbrain.harness.store import night
-from splitbrain.harness.store.night import NightRecord, RunRecord
+from splitbrain.harness.store.night import NightRecord
 
 
 class TrialContext(msgspec.Struct, kw_only=True):
@@ -86,13 +86,11 @@ class TrialContext(msgspec.Struct, kw_only=True):
             ),
         )
 
-    def read_latest(self, before: str | None = None, *, run: RunRecord | None = None) -> Self:
+    def read_latest(self, before: str | None = None) -> Self:
         """Return the context with the trials that have ended meanwhile, if the hunt's record can be read."""
         with suppress(store.StoreError, OSError):
             if self.night:
                 record = night.read(Path(self.night))
-                if run is not None:  # the scheduler may not have received this run yet
-                    record.rename_crashes(run)
                 return self.from_record(record, self.night, before, workload=self.workload)
         return self
 

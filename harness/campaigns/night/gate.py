@@ -39,9 +39,9 @@ from splitbrain.harness.kept.staleness import Project
 from splitbrain.harness.store import FAILED, KEPT, Results, TestRecord
 from splitbrain.harness.store.failure_kinds import get_kind
 from splitbrain.harness.store.failures import list_verdict_failures
-from splitbrain.harness.store.former_names import list_renamed_crashes
 from splitbrain.harness.store.signatures import list_keys, list_red_failures
 from splitbrain.harness.store.standings import KeptRecord, Standing
+from splitbrain.harness.store.upgrade.failure_names import list_renamed_crashes
 
 
 def read_kept_records(systems: Iterable[str]) -> list[KeptRecord]:

@@ -329,8 +329,6 @@ class Scheduler:
                         self._compute_spent_seconds(), 1
                     )
                 self.record.entries[number] = entry
-                for run in entry.runs:
-                    self.record.rename_crashes(run)
                 yield number, worker
                 continue
             del self._workers[number]

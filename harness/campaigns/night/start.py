@@ -12,7 +12,7 @@ from typing import NoReturn
 from splitbrain.harness.campaigns import index
 from splitbrain.harness.campaigns.index import unstarted
 from splitbrain.harness.secrecy import hide_recent_secrets
-from splitbrain.harness.store import NewerFormat, formats, night
+from splitbrain.harness.store import NewerFormat, check_directory_formats, night
 from splitbrain.harness.store.location import find_default_store
 from splitbrain.harness.store.redaction import redact_source
 
@@ -37,7 +37,7 @@ def announce_night(arguments: Sequence[str]) -> None:
         options = parser.parse_known_args(arguments)[0]
         root = Path(options.store or find_default_store())
         for folder in night.list_nights(root)[:1] if options.resume else ():
-            formats.check_directory_formats(folder)  # a newer release's night keeps its pages
+            check_directory_formats(folder)  # a newer release's night keeps its pages
         if not options.runs_nothing:
             unstarted.write_notice(root)
 

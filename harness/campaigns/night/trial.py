@@ -22,11 +22,11 @@ from splitbrain.harness.judge.exercise import find_exercise, is_idle, name_fault
 from splitbrain.harness.judge.losses import count_losses
 from splitbrain.harness.store import Results, StoreError, read, read_test_record, setup_record
 from splitbrain.harness.store.coverage import collect_passing_findings
-from splitbrain.harness.store.former_names import map_symptom_names
 from splitbrain.harness.store.impact import Impact
 from splitbrain.harness.store.night import ImageStatistics, MeasuredLoad, TrialRecord
 from splitbrain.harness.store.run_directory import UNCONFIRMED_IMAGE
-from splitbrain.harness.store.signatures import list_keys, list_red_failures, map_former_names
+from splitbrain.harness.store.signatures import list_keys, list_red_failures
+from splitbrain.harness.store.upgrade.failure_names import map_symptom_names
 from splitbrain.harness.systems.availability import TESTED_ENTRIES, AvailabilityPromise
 from splitbrain.harness.systems.options import map_services
 from splitbrain.harness.verdict import LATE, TAKEOVER_WAIT
@@ -71,7 +71,6 @@ def collect_statistics(directory: Path, results: Results, events: Mapping[str, s
                     reached.update(locate(f"log:{line}") for line in lines)
     return TrialRecord(
         symptoms=list_keys(results),
-        former_names=map_former_names(results),
         symptom_names=map_symptom_names(list_red_failures(results)),
         faults=dict(faults),
         exercise=find_exercise(history, results, services),

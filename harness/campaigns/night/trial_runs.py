@@ -38,7 +38,6 @@ from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.secrecy.process import hide_recent_secrets
 from splitbrain.harness.store import Results, TestRecord, calls
 from splitbrain.harness.store.coverage import collect_passing_findings
-from splitbrain.harness.store.former_names import add_former_names
 from splitbrain.harness.store.night import RunRecord, read_plan
 from splitbrain.harness.store.records import FailureRecord
 from splitbrain.harness.store.signatures import (
@@ -135,7 +134,7 @@ class TrialRuns(EntryRuns):
         """Return the causes of a failed run that no earlier trial of the hunt had."""
         if not run.is_red or run.trial is None:
             return []
-        known = self.context.read_latest(before=run.folder, run=run)
+        known = self.context.read_latest(before=run.folder)
         if not run.trial.failures:  # without their times, any symptom may be a cause
             return [
                 name for name in run.trial.symptoms if name not in (*known.known_symptoms, *run.open_keys)
@@ -180,7 +179,7 @@ class TrialRuns(EntryRuns):
             return test
         return dataclasses.replace(
             test,
-            known_symptoms=add_former_names([*self.context.known_symptoms, *self._list_own_symptoms()]),
+            known_symptoms=frozenset([*self.context.known_symptoms, *self._list_own_symptoms()]),
             list_open_keys=partial(self.gate.list_open_keys, record),
         )
 

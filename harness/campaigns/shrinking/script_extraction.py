@@ -24,10 +24,10 @@ from splitbrain.harness.scenarios.fault_script import FaultScript, RecordedStep,
 from splitbrain.harness.scenarios.scenario import BrokenScenario, Scenario
 from splitbrain.harness.store import Results, TestRecord, portable
 from splitbrain.harness.store.failures import build_failure, list_problem_failures
-from splitbrain.harness.store.former_names import list_matching_keys
 from splitbrain.harness.store.signatures import ALLOWED_SUFFIX
 from splitbrain.harness.store.signatures import list_symptom_keys as list_symptom_keys
 from splitbrain.harness.store.spec import PLACEMENT_FIELDS
+from splitbrain.harness.store.upgrade.failure_names import list_matching_keys
 from splitbrain.nemesis.moments import ELECTION, LOG, parse_moment_option
 from splitbrain.nemesis.schedule import CONSTANT, LEADER, NEXT_LEADER
 

@@ -72,7 +72,7 @@ def build_script_test(scenario: Scenario) -> Test:
         spare={},
         untimed={},  # the script has the faults that its run has added
     )
-    return replace(test, nemesis=package)
+    return replace(test, nemesis=package, expected_symptom=script.symptom)
 
 
 def list_required_faults(scenario: Scenario) -> tuple[frozenset[str], ...]:

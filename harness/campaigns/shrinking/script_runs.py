@@ -39,9 +39,9 @@ from splitbrain.harness.scenarios.running import has_only_missed_faults
 from splitbrain.harness.scenarios.scenario import Scenario, write
 from splitbrain.harness.store import Results, paths, portable
 from splitbrain.harness.store.failure_kinds import format_title
-from splitbrain.harness.store.former_names import add_former_names, translate_name
 from splitbrain.harness.store.night import FAULT_SCRIPT
 from splitbrain.harness.store.signatures import shows_symptom
+from splitbrain.harness.store.upgrade.failure_names import translate_name
 from splitbrain.harness.trust import search_path
 from splitbrain.harness.workers import capacity
 from splitbrain.harness.workers.local import LocalPool
@@ -82,7 +82,7 @@ def run_script(
     record = structs.replace(
         scenario.build_test_record(scenario.world), started=store.format_current_time(), command=[]
     )
-    known = add_former_names([translate_name(get_script(scenario).symptom)] if is_known else [])
+    known = frozenset([translate_name(get_script(scenario).symptom)] if is_known else [])
     test = replace(build_script_test(scenario), known_symptoms=known)
     directory, results = run_once_in_store(
         Run(record, test, scenario.create_world(scenario.world)),

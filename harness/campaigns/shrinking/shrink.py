@@ -33,10 +33,10 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness.faults.kinds import ClockRecord, decode_record
-from splitbrain.harness.scenarios.model import VERSION
 from splitbrain.harness.scenarios.running import has_only_missed_faults, has_recorded_failure
 from splitbrain.harness.scenarios.scenario import Fault, RunResult, Scenario, run_scenario
 from splitbrain.harness.scenarios.script import Invocation
+from splitbrain.harness.store.formats import SCENARIO
 from splitbrain.harness.store.spec import generate_node_names
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
@@ -163,7 +163,11 @@ def shrink(
     runs_max = runs_max if runs_max is not None else REAL_RUNS_MAX if real else RUNS_MAX
     state = Shrinker(
         msgspec.structs.replace(
-            scenario, version=VERSION, failure=played.shown, key=played.key, optional=played.scenario.optional
+            scenario,
+            version=SCENARIO,
+            failure=played.shown,
+            key=played.key,
+            optional=played.scenario.optional,
         ),
         played,
         runs_max,

@@ -15,7 +15,6 @@ from typing import Any
 
 import msgspec
 
-from splitbrain._compat.moved import NEW_BUG_NAMES
 from splitbrain.harness.history import VersionedValue
 from splitbrain.harness.systems import MembershipBounds, Options, Promise, System, await_nodes
 from splitbrain.harness.systems.availability import AvailabilityPromise
@@ -89,7 +88,6 @@ class Proconsul(System):
     ports: Sequence[int] = (HTTP_PORT,)
     settings = None
     """Any key of the agent's configuration file."""
-    _new_bug_names = NEW_BUG_NAMES  # lets `get_unknown_bug_error` accept the earlier names
     choices: Mapping[str, Sequence[str]] = {"features": FEATURE_SETS, "join": JOIN_MODES}
     datacenters_max = DATACENTERS_MAX
     search_space = SEARCH_SPACE

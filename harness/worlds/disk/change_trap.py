@@ -11,9 +11,9 @@ import os
 import signal
 from collections.abc import Sequence
 
+from splitbrain.harness.file_patterns import classify_file
 from splitbrain.harness.worlds import linux
 from splitbrain.harness.worlds.disk.journal import Kind, Record
-from splitbrain.harness.worlds.file_calls import classify_file
 
 ANY_CHANGE = "*"
 

@@ -32,6 +32,7 @@ from dataclasses import dataclass
 from functools import lru_cache, partial
 from typing import Any, NamedTuple
 
+from splitbrain.harness.file_patterns import classify_file
 from splitbrain.harness.worlds import seccomp
 from splitbrain.harness.worlds.file_calls import (
     ANY_FILE,
@@ -40,7 +41,6 @@ from splitbrain.harness.worlds.file_calls import (
     Call,
     FileCallCount,
     SyscallFault,
-    classify_file,
 )
 from splitbrain.harness.worlds.node import descriptors
 from splitbrain.harness.worlds.node.disk_calls import DiskCalls

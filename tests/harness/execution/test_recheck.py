@@ -19,6 +19,7 @@ from splitbrain.harness.scenarios.replay import replay
 from splitbrain.harness.scenarios.scenario import Fault, Scenario
 from splitbrain.harness.scenarios.script import Invocation
 from splitbrain.harness.simulation.sweep import SweepPlan
+from splitbrain.harness.store import formats
 from tests.support.stored_runs import run_record
 
 STORED = Path(__file__).parent / "stored"
@@ -180,8 +181,8 @@ def test_a_run_of_each_format_keeps_its_verdict(sample, tmp_path, capsys) -> Non
 
 
 def test_a_newer_format_is_refused_with_the_remedy(tmp_path) -> None:
-    (tmp_path / "test.json").write_text(json.dumps({"format": store.FORMAT + 1, "nodes": 5}))
+    (tmp_path / "test.json").write_text(json.dumps({"format": formats.TEST + 1, "nodes": 5}))
     with pytest.raises(
-        store.StoreError, match=rf"format {store.FORMAT + 1} is newer than {store.FORMAT}.*upgrade"
+        store.StoreError, match=rf"format {formats.TEST + 1} is newer than {formats.TEST}.*upgrade"
     ):
         store.read_test_record(tmp_path)

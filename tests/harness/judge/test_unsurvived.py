@@ -63,9 +63,9 @@ def test_a_run_without_a_failure_is_valid_and_names_the_fault():
 @pytest.mark.parametrize(
     ("problem", "outcome"),
     [
-        (Problem("crash", "api ended", 4.5), "allowed"),
-        (Problem("crash", "api ended", 3.5), "crashed"),
-        (Problem("crash", "api ended before the first operation"), "crashed"),
+        (Problem("crash", "api ended", 4.5, node="api"), "allowed"),
+        (Problem("crash", "api ended", 3.5, node="api"), "crashed"),
+        (Problem("crash", "api ended before the first operation", node="api"), "crashed"),
         (Problem("recovery", "api did not serve"), "allowed"),
         (Problem("harness", "a bug"), "unknown"),
         (Problem("injection", "the heal failed"), "injection failed"),

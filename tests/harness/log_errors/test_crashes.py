@@ -158,10 +158,11 @@ def test_a_failure_during_a_stop_or_a_kill_is_a_finding(report, text, status, re
 SLF4J = 'SLF4J: Failed to load class "org.slf4j.impl.StaticLoggerBinder".\n'
 
 
-def crash_after_start(tmp_path, healthy, failed):
+def crash_after_start(tmp_path, healthy, failed, expected_symptom=""):
     """Return the results of a run whose node logged `healthy` in the set-up, and `failed` after a kill."""
     cluster = SimpleNamespace(nodes=["n1"], exits=[], get_log_path=tmp_path.joinpath)
     tracker, problems = CrashTracker(), Problems()
+    tracker.expected_symptom = expected_symptom
     (tmp_path / "n1").write_text(healthy)
     tracker.record_healthy_start(cluster)
     tracker.record_exit(cluster, Exit("n1", "killed by SIGKILL", expected=True), 1.0)
@@ -193,6 +194,16 @@ def test_a_crash_that_was_kept_under_a_line_of_its_start_still_matches(tmp_path)
     for key, status in ((old, "open"), ("crash:exit status 1, disk full", "new")):
         gate = Gate([KeptRecord(name="zk", system="zk", status="open", keys=(key,), needs=((),))])
         assert [one.status for one in gate.list_standings(record, History([]), results)] == [status]
+
+
+def test_a_crash_gets_its_former_names_only_if_its_run_is_to_repeat_one(tmp_path):
+    log = 'FATAL:  lock file "a.pid" is empty\nHINT:  It is the remnant of a crash.\nLOG:  shut down\n'
+    log = "".join(f"2027-01-01 10:45:48.637 UTC [2] {line}" for line in log.splitlines(keepends=True))
+    old = "An agent crashed: exit status 1, HINT: It is the remnant of a crash"
+    assert shows_symptom(crash_after_start(tmp_path, "", log, old), old)
+    for symptom in "", "crash:exit status 1, lock file is empty", "Stale reads":
+        [crash] = crash_after_start(tmp_path, "", log, symptom).problems
+        assert (crash.error.former_name, crash.error.previous_name) == ("", "")
 
 
 def test_a_finding_is_still_ignored_by_its_former_name(report):

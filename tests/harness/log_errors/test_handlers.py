@@ -3,9 +3,7 @@
 import msgspec
 import pytest
 
-from splitbrain.harness.store import Results, night
-from splitbrain.harness.store.failures import list_all_failures
-from splitbrain.harness.store.former_names import map_symptom_names
+from splitbrain.harness.store import Results
 from splitbrain.harness.store.signatures import shows_symptom
 from tests.harness.log_errors.naming import ABORT, STORED, explain
 
@@ -56,7 +54,7 @@ def format_log(*before, signal=6, frames=("abort", "Store::Log::append()")):
     ],
 )
 def test_a_crash_has_the_message_before_the_handler_and_the_first_own_frame(before, words, previous):
-    error = explain(format_log(*before), ABORT)
+    error = explain(format_log(*before), ABORT, has_former_names=True)
     assert error.name == f"{ABORT}{words} (in Store::Log::append)"
     assert "Store::Pool::work" in error.excerpt
     if previous:
@@ -101,18 +99,12 @@ def test_the_report_of_a_child_does_not_name_a_later_exit(status):
     assert explain(text, status).name == f"{status}, the lease was lost"
 
 
-def test_a_script_and_a_hunt_of_the_previous_release_recognize_the_crash():
+def test_a_script_of_release_0_4_0_recognizes_the_crash():
     results = msgspec.json.decode((STORED / "verdicts.json").read_bytes(), type=Results)
     crash = next(one for one in results.problems if one.kind == "crash")
-    crash.error, old = explain(format_log(), ABORT), f"{ABORT}, Daemon: Signal description: Aborted"
+    crash.error, old = (
+        explain(format_log(), ABORT, has_former_names=True),
+        f"{ABORT}, Daemon: Signal description: Aborted",
+    )
     assert shows_symptom(results, f"An agent crashed: {old}")
     assert not shows_symptom(results, f"An agent crashed: {ABORT}, Logical error")
-
-    def build_run(key, **more):
-        trial = night.TrialRecord(symptoms=[key], faults={}, aimed=0, events=[], former_names={}, **more)
-        return night.RunRecord(trial=trial)
-
-    record, key = night.read(STORED.parent / "1ef762c"), f"crash:{crash.error.name}"
-    record.entries[0].runs = [build_run(f"crash:{old}")]
-    record.rename_crashes(build_run(key, symptom_names=map_symptom_names(list_all_failures(results))))
-    assert record.entries[0].runs[0].trial.symptoms == [key]

@@ -6,19 +6,15 @@ The logs in written/ imitate those of public bug reports. names-0.3.0.json is th
 import io
 import json
 import re
-import shutil
 
 import msgspec
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from splitbrain.harness.campaigns.index.bugs import collect_bugs_with_status
-from splitbrain.harness.campaigns.index.nights import read_store
 from splitbrain.harness.log_errors.traces import find_traces
-from splitbrain.harness.store import Results, night
-from splitbrain.harness.store.records import FailureRecord
-from splitbrain.harness.store.signatures import map_former_names, shows_symptom
+from splitbrain.harness.store import Results
+from splitbrain.harness.store.signatures import shows_symptom
 from tests.harness.log_errors.naming import ABORT, FAILURE, HERE, STORED, explain
 
 LOGS = {path.stem: path.read_text() for path in HERE.glob("*/*.txt")} | {
@@ -125,7 +121,7 @@ def test_a_fatal_line_is_found_before_a_long_dump():
 
 def test_each_crash_knows_its_former_name():
     for log, names in json.loads((HERE / "names-0.3.0.json").read_text()).items():
-        errors = {status: explain(LOGS[log], status) for status in names}
+        errors = {status: explain(LOGS[log], status, has_former_names=True) for status in names}
         assert {status: one.former_name or one.name for status, one in errors.items()} == names
 
 
@@ -135,32 +131,11 @@ def test_the_symptom_of_an_older_script_matches():
     assert not shows_symptom(results, "An agent crashed: exit status 255, another")
 
 
-def test_a_resumed_hunt_renames_only_the_crashes_of_an_earlier_release():
-    names = map_former_names(msgspec.json.decode((STORED / "verdicts.json").read_bytes(), type=Results))
-    old = "crash:exit status 255, created by"
-
-    def build_run(name, former_names):
-        failures = [FailureRecord(symptom=name, evidence="")]
-        trial = night.TrialRecord(
-            symptoms=[name], failures=failures, faults={}, aimed=0, events=[], former_names=former_names
-        )
-        return night.RunRecord(trial=trial)
-
-    record = night.read(STORED.parent / "1ef762c")
-    runs = record.entries[0].runs = [build_run(old, None), build_run(old, {})]
-    record.rename_crashes(build_run(names[old], names))
-    assert [run.trial.causes for run in runs] == [run.trial.symptoms for run in runs] == [[names[old]], [old]]
-
-
-def test_the_index_follows_a_crash_across_releases(tmp_path):
-    shutil.copy(STORED / "runs.jsonl", tmp_path)
-    [bug] = collect_bugs_with_status(read_store(tmp_path).nights)
-    assert (bug.symptom, len(bug.runs)) == (f"crash:{NAMES['klog-fatal'][1]}", 2)
-
-
 def test_a_hint_belongs_to_the_error_before_it():
     lines = 'FATAL:  lock file "a.pid" is empty', "HINT:  It is the remnant of a crash.", "LOG:  shut down"
-    error = explain("".join(f"2027-01-01 10:45:48.637 UTC [2] {line}\n" for line in lines), "exit status 1")
+    error = explain(
+        "".join(f"2027-01-01 10:45:48.637 UTC [2] {line}\n" for line in lines), FAILURE, has_former_names=True
+    )
     assert error.name == "exit status 1, lock file is empty"
     assert error.previous_name == "exit status 1, HINT: It is the remnant of a crash"
     assert "HINT" in error.excerpt and error.last_entries.endswith("shut down")

@@ -360,7 +360,9 @@ def test_a_crash_is_explained_and_a_valid_run_is_not(story: Story) -> None:
     story.inject("power", 2, 3, nodes=["n2"])
     story.call(9, "n1", "read", None, 1, key="r1")
     assert story.explain() == []
-    crash = ProblemRecord(kind="crash", message="n2 ended on its own: exit status 1", at=3.25)
+    crash = ProblemRecord(
+        kind="crash", message="n2 ended on its own: exit status 1", node="n2", status="exit status 1", at=3.25
+    )
     assert story.explain(problems=[crash]) == [
         "First wrong event: At 3.250 s, n2 exited by itself.",
         "The last fault before it on n2: power cut of n2, from 2.000 s to 3.000 s, "
@@ -380,7 +382,10 @@ def test_control_characters_do_not_reach_the_terminal(story: Story) -> None:
 def test_a_broken_invariant_is_the_headline_and_is_located_at_its_subject(story: Story) -> None:
     story.call(1, "n1", "write", 1, key="r1")
     message = "Leader Completeness: n3 leads without an entry of n2 (seen on n1)"
-    first, _ = story.explain(problems=[ProblemRecord(kind="violation", message=message)])
+    problem = ProblemRecord(
+        kind="violation", message=message, code="invariant", node="n3", detail="Leader Completeness"
+    )
+    first, _ = story.explain(problems=[problem])
     assert (
         first
         == "First wrong event: At 1.000 s, the simulator found the invariant broken, and stopped the run."

@@ -50,7 +50,7 @@ def test_excused_exit_is_not_a_wrong_event(story):
     story.call(3, "n1", "add", 7)
     story.call(9, "n3", "read", None, [])
     story.inject("syscall-error", 1, 2.5, {"fired": {"n2": {"after": 0.5}}}, nodes=["n2"])
-    crash = [ProblemRecord(kind="crash", message="n2 ended on its own: exit 1", at=1.6)]
+    crash = [ProblemRecord(kind="crash", message="n2 ended on its own: exit 1", node="n2", at=1.6)]
     story.explain(SetFull())
     r = check_history_and_decide_outcome(History(story.run.ops()), [SetFull()], crash, safety_only=True)
     (story.directory / "verdicts.json").write_bytes(msgspec.json.encode(r))
@@ -62,7 +62,7 @@ def test_exit_before_the_excusing_fault_is_a_wrong_event(story):
     story.call(3, "n1", "add", 7)
     story.call(9, "n3", "read", None, [])
     story.inject("syscall-error", 1, 2.5, {"fired": {"n2": {"after": 0.5}}}, nodes=["n2"])
-    crash = [ProblemRecord(kind="crash", message="n2 ended on its own: exit 1", at=0.5)]
+    crash = [ProblemRecord(kind="crash", message="n2 ended on its own: exit 1", node="n2", at=0.5)]
     story.explain(SetFull())
     results = check_history_and_decide_outcome(History(story.run.ops()), [SetFull()], crash, safety_only=True)
     (story.directory / "verdicts.json").write_bytes(msgspec.json.encode(results))

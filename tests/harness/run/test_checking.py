@@ -260,7 +260,7 @@ def test_a_withdrawn_safety_verdict_does_not_pass_where_crashes_are_allowed():
     differs = Verdict(checker="says", valid="invalid", summary="Diverged.", details={"excused by": ["crash"]})
     assert (
         check_history_and_decide_outcome(
-            HISTORY, [Says(lambda: differs)], [Problem("crash", "n5")], safety_only=True
+            HISTORY, [Says(lambda: differs)], [Problem("crash", "n5", node="n5")], safety_only=True
         ).outcome
         == "unknown"
     )
@@ -284,7 +284,7 @@ def test_a_crash_does_not_excuse_a_bound_missed_long_before(operations, crashed_
         checker="says", valid="invalid", summary="Late.", evidence=evidence, details={"excused by": ["crash"]}
     )
     results = check_history_and_decide_outcome(
-        HISTORY, [Says(lambda: late)], [Problem("crash", "n5", crashed_at)], safety_only
+        HISTORY, [Says(lambda: late)], [Problem("crash", "n5", crashed_at, node="n5")], safety_only
     )
     assert results.verdicts[0].valid == valid
     assert (results.outcome == "invalid") == (valid == "invalid")
@@ -316,7 +316,7 @@ def make_history_with_broken_disk() -> History:
     [("n1", 1.0, "crashed"), ("n1", 3.0, "crashed"), ("n1", 10.5, "valid"), ("n2", 12.0, "crashed")],
 )
 def test_a_broken_disk_excuses_only_later_crashes_of_its_node(node, at, outcome):
-    crash = Problem("crash", f"{node} ended on its own", at)
+    crash = Problem("crash", f"{node} ended on its own", at, node=node)
     results = check_history_and_decide_outcome(
         make_history_with_broken_disk(), [VALID, FaultEffectiveness(safety_only=True)], [crash], True
     )

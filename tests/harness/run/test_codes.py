@@ -5,7 +5,6 @@ import io
 import socket
 import sys
 
-import msgspec
 import pytest
 from msgspec.structs import replace
 
@@ -20,14 +19,13 @@ from splitbrain.harness.report.findings import locate_failures
 from splitbrain.harness.report.formatting import build_headline
 from splitbrain.harness.results import write_results_and_report
 from splitbrain.harness.run.checking import check_history_and_decide_outcome
-from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.runner import Run
 from splitbrain.harness.scenarios.scenario import compute_failure_signature
 from splitbrain.harness.store import ProblemRecord
-from splitbrain.harness.store.night import EntryRecord
 from splitbrain.harness.store.signatures import list_failure_signatures
+from splitbrain.harness.store.upgrade.messages import derive_problem_fields
 from splitbrain.harness.suite.run import record_outcome
-from splitbrain.harness.systems.clients import MISMATCH, NOT_SENT
+from splitbrain.harness.systems.clients import MISMATCH
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.real import client_proxy
 
@@ -42,9 +40,7 @@ def test_completions_record_the_code_and_the_status(bench):
     cases = [
         (Refused("held", code=ErrorCode.CONFLICT, status=409), "conflict", 409),
         (Indeterminate("lost", status="08006"), "indeterminate", "08006"),
-        (Refused(f"{MISMATCH} 3"), "mismatch", None),
-        (Refused(f"{NOT_SENT}: no watch"), "not-sent", None),
-        (Refused(UNSUPPORTED), "unsupported", None),
+        (Refused(f"{MISMATCH} 3"), "refused", None),
         (Refused(UNSUPPORTED, code="own"), "own", None),
         (NumberedRefusal("no"), "refused", None),
         (TimeoutError(), "timeout", None),
@@ -95,25 +91,15 @@ def test_codes_cross_the_client_proxy(tmp_path):
     asyncio.run(call())
 
 
-def test_old_records_get_codes():
-    line = b'{"index":0,"time":0,"type":"fail","process":0,"f":"read","error":"no client: down"%s}'
-    for foreign in (b"", b',"code":503,"status":{}'):
-        assert decode(line % foreign).error_code == ErrorCode.NO_CONNECTION
-    old = {"kind": "crash", "message": "db ended on its own 2 times: exit status 1 (log: x) db| panic"}
-    for problem in (Problem(**old), msgspec.convert(old, ProblemRecord)):
-        assert (problem.node, problem.status, problem.detail) == ("db", "exit status 1", "panic")
-    fields = dict.fromkeys(("system", "world", "workload", "nemesis"), "")
-    entry = EntryRecord(
-        **fields, seed=0, reason="stopped by Ctrl-C", because="not valid when it was last done"
-    )
-    assert (entry.reason_code, entry.priority) == ("stopped", "failed-before")
+def test_the_number_in_a_foreign_history_is_no_error_code():
+    line = b'{"index":0,"time":0,"type":"fail","process":0,"f":"read","error":"down","code":503,"status":{}}'
+    assert decode(line).error_code is None
 
 
-@pytest.mark.parametrize("excuse", [MISMATCH, ErrorCode.MISMATCH])
 @pytest.mark.parametrize(("code", "expected"), [("mismatch", "valid"), ("refused", "invalid")])
-def test_a_refusal_is_excused_by_its_code(excuse, code, expected):
+def test_a_refusal_is_excused_by_its_code(code, expected):
     ops = [Op(0, 0, "invoke", 0, "read"), Op(1, 1, "fail", 0, "read", error="mismatch of terms", code=code)]
-    assert TotalAvailability((excuse,)).check(History(ops)).valid == expected
+    assert TotalAvailability((ErrorCode.MISMATCH,)).check(History(ops)).valid == expected
 
 
 @pytest.fixture(scope="module")
@@ -163,7 +149,11 @@ def test_rewording_changes_no_outcome_or_signature(problem, run):
 
     ops = list(History.read(directory / "history.jsonl").ops)
     assert {"mismatch", "no-connection"} <= {op.code for op in ops}
-    problems = [ProblemRecord(kind=problem[0], message=problem[1], at=1.0)] if problem else []
+    problems = (
+        [ProblemRecord(kind=problem[0], message=problem[1], at=1.0, **derive_problem_fields(*problem))]
+        if problem
+        else []
+    )
     assert judge(ops, problems) == judge(
         [replace(op, error=op.error and "other words") for op in ops],
         [replace(one, message="other words") for one in problems],

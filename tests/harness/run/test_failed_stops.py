@@ -75,3 +75,9 @@ def test_a_correct_stop_may_have_any_status(stop, processes):
 
 def test_a_programming_error_during_a_stop_is_reported_once(stop):
     assert stop((TRACE + "KeyError: 3", 1)) == ["KeyError in app.<module>"]
+
+
+def test_a_failed_stop_is_still_ignored_by_its_name_of_release_0_4_0(stop):
+    process = "FATAL: Logical error: 'Entry 28 came early'.", 1
+    assert stop(process) == ["exit status 1, Logical error: Entry came early, while stopping"]
+    assert stop(process, ignore="^exit status 1, Logical error, while stopping$") == []

@@ -53,7 +53,13 @@ def results(outcome, validity, *problems):
 
 def test_a_failure_has_returned_even_if_another_outweighs_it() -> None:
     scenario = Scenario(workload="register", time_limit=1.0, failure=STALE)
-    both = results("invalid", "invalid", ProblemRecord(kind="violation", message="Equal States: n1, n2"))
+    both = results(
+        "invalid",
+        "invalid",
+        ProblemRecord(
+            kind="violation", message="Equal States: n1, n2", code="invariant", detail="Equal States"
+        ),
+    )
     assert describe_replay_outcome(scenario, both) == f"the recorded failure returned ({STALE})"
 
 

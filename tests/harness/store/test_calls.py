@@ -16,7 +16,7 @@ def test_the_sample_opens_whole_and_a_newer_format_is_refused(tmp_path, version)
     )
     file.write_text(sample)
     calls.write(tmp_path, calls.read(tmp_path))
-    assert file.read_text() == sample
+    assert file.read_text() == sample.replace(f'"format":{version}', '"format":3')
     file.write_text('{"format": 4}')
     with pytest.raises(NewerFormat):
         calls.read(tmp_path)

@@ -11,10 +11,9 @@ from splitbrain import History
 from splitbrain.harness import assembly, registry, store
 from splitbrain.harness.campaigns.shrinking.script_extraction import find_first_anomaly_window
 from splitbrain.harness.cli import main
-from splitbrain.harness.scenarios.scenario import Fault, Scenario
+from splitbrain.harness.scenarios.scenario import Fault, Scenario, read, write
 from splitbrain.harness.simulation.sweep import SweepPlan
 from splitbrain.harness.store import signatures
-from splitbrain.harness.store.former_names import add_former_names, translate_name
 from tests.support.releases import RELEASES
 
 RUNS = RELEASES / "3d3b6103/stores/programs"
@@ -35,23 +34,19 @@ def test_a_signature_has_the_english_names(copy_run):
     assert find_first_anomaly_window(History.read(run / "history.jsonl"), results, NAME)
 
 
-def test_a_known_symptom_has_its_key_and_its_name():
-    for name in NAME, "Leader Completeness", "A node crashed: panic":
-        assert add_former_names([translate_name(name)]) == {translate_name(name), name}
-
-
 @pytest.mark.parametrize(("version", "failure", "count"), [(7, None, 0), (7, "crashed", 1), (8, None, 1)])
-def test_the_faults_of_an_old_pass_need_not_fire(version, failure, count):
+def test_the_faults_of_an_old_pass_need_not_fire(version, failure, count, tmp_path):
     faults = [Fault(0.5, "start-kill", {"nodes": ["n1"]})]
     scenario = Scenario(version=version, failure=failure, workload="register", time_limit=1, faults=faults)
-    assert len(scenario.build_test().nemesis.asked) == count
+    write(scenario, tmp_path / "scenario.json")
+    assert len(read(tmp_path / "scenario.json").build_test().nemesis.asked) == count
 
 
 @pytest.mark.parametrize(
     ("version", "bounds", "outcome"),
-    [(3, 0.8, "valid"), (4, 0.8, "valid"), (5, 0.8, "unknown"), (3, 3, "no liveness")],
+    [(3, 0.8, "unknown"), (5, 0.8, "unknown"), (3, 3, "no liveness")],
 )
-def test_a_pass_that_ended_at_one_success_stays_unless_it_was_wrong(copy_run, version, bounds, outcome):
+def test_the_version_of_the_verdicts_selects_no_judge(copy_run, version, bounds, outcome):
     run = copy_run("register-overlap/20261231T231604")
     store.write_results(run, replace(store.read_results(run), format=version))
     events = [*map(json.loads, (run / "history.jsonl").read_text().splitlines())]
@@ -65,10 +60,19 @@ def test_a_pass_that_ended_at_one_success_stays_unless_it_was_wrong(copy_run, ve
     assert main(["check", str(run)]) == store.EXIT_CODES[outcome]
 
 
-def test_a_stored_pass_of_0_3_0_stays_one_with_a_note(tmp_path, capsys):
+def test_a_check_gives_todays_verdict_and_shows_a_stored_one_that_differs(tmp_path, capsys):
+    """Release 0.3.0 passed this run, although no check shows that its orders had an effect."""
     run = Path(shutil.copytree(RELEASES / "1ef762c/unproven-run", tmp_path / "a/b"))
-    assert main(["check", str(run)]) == 0
-    assert "No check shows that order had an effect" in " ".join(capsys.readouterr().out.split())
+    stored = (run / "verdicts.json").read_bytes()
+    assert main(["check", str(run)]) == store.EXIT_CODES["unknown"]
+    output = " ".join(capsys.readouterr().out.split())
+    assert "No check shows that order had an effect" in output and "The stored verdict was valid: " in output
+    assert (run / "verdicts.json").read_bytes() == stored
+
+
+def test_a_check_does_not_mention_a_stored_verdict_that_agrees(copy_run, capsys):
+    assert main(["check", str(copy_run(LOSS))]) == store.EXIT_CODES["invalid"]
+    assert "stored verdict" not in capsys.readouterr().out
 
 
 def test_a_run_of_format_3_takes_the_need_for_messages_from_its_adapter():

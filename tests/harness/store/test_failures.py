@@ -24,7 +24,7 @@ from splitbrain.harness.scenarios.script import Invocation
 from splitbrain.harness.store import ProblemRecord, Results, formats, repeats, signatures
 from splitbrain.harness.store.exits import ExitRecord
 from splitbrain.harness.store.failure_kinds import KINDS, KINDS_BY_SOURCE, format_title, get_rank, is_key
-from splitbrain.harness.store.former_names import translate_name
+from splitbrain.harness.store.upgrade.failure_names import translate_name
 from splitbrain.harness.systems.known import KnownResult
 from splitbrain.harness.verdict import Evidence, Excuse, Verdict
 from splitbrain.workloads.register import Register
@@ -67,7 +67,7 @@ NAMES = [
     (blame("script", "failed-assertion", {"kind": "test_a"}), "failed-test:test_a", "The test test_a failed"),
     (crash(), "crash:killed", "An agent crashed: killed"),
     (
-        ProblemRecord(kind="violation", message="Log Matching: n1"),
+        ProblemRecord(kind="violation", message="Log Matching: n1", code="invariant", detail="Log Matching"),
         "broken-invariant:Log Matching",
         "Log Matching",
     ),
@@ -84,14 +84,13 @@ def test_a_failure_has_its_key_and_answers_to_its_old_name(part, key, old, tmp_p
         assert signatures.shows_symptom(results, name) and not signatures.shows_symptom(other, name)
 
 
-@pytest.mark.parametrize(("part", "key", "old"), NAMES)
+@pytest.mark.parametrize(("part", "key", "old"), [NAMES[0], NAMES[2], *NAMES[7:]])
 def test_a_failure_of_an_earlier_release_is_not_new(part, key, old, tmp_path):
+    """The other names covered several keys, which only the run can tell apart."""
     test = store.read_test_record(RELEASES / "format-5")
     new = digests.summarize_run("a/20260102T000000", "20260102T000000", test, build_results(part))
     stamp = "20260101T000000"
-    before = msgspec.structs.replace(
-        new, format=3, run=f"a/{stamp}", night=stamp, symptoms=(old,), symptom_names={}
-    )
+    before = msgspec.structs.replace(new, format=3, run=f"a/{stamp}", night=stamp, symptoms=(old,))
     (tmp_path / digests.FILE).write_bytes(msgspec.json.Encoder().encode_lines([before, new]))
     [bug] = collect_bugs_with_status(read_store(tmp_path).nights)
     assert (bug.symptom, bug.status, bug.seen) == (key, "ongoing", 2)
@@ -138,7 +137,7 @@ def test_an_old_script_still_belongs_to_its_record():
 def test_the_samples_of_format_5_have_keys():
     run = RELEASES / "format-5"
     results, record, scenario = store.read_results(run), repeats.read(run), read(run / "scenario.json")
-    assert (results.format, record.format, scenario.version) == (4, formats.REPEATS, 8)
+    assert (results.format, record.format, scenario.version) == (formats.VERDICTS, formats.REPEATS, 8)
     assert signatures.list_keys(results) == [record.symptom] == [scenario.key] == ["ledger:double-charge"]
     assert (results.problems[0].excuse, signatures.list_allowed_keys(results)) == (DOUBT, ["lost-write"])
 

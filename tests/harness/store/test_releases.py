@@ -27,13 +27,14 @@ from splitbrain.harness.store import (
 )
 from splitbrain.harness.store.failure_kinds import format_title, is_key
 from splitbrain.harness.store.setup_record import SetupRecord
+from tests.support.releases import RELEASES
 
-RELEASES = Path(__file__).parent / "releases"
-"""One directory per release, named after its commit. `report.html` is cut down to the embedded run."""
 RUNS = Path(__file__).parents[1] / "execution" / "stored"
 TRIAL = "3d3b6103/stores/hunt/invariant-kill/20261231T233330"
 CELL = "cd88f789/stores/hunt/invariant-request/20270104T143646"
 KEPT_TRIAL = "ca1da9bf/stores/hunt/invariant-kill/20270102T115041"
+DROPPED = {"format", "former_names"}
+"""An upgraded record has today's format, and needs no table of old names."""
 
 
 @pytest.fixture(autouse=True)
@@ -122,8 +123,8 @@ def test_a_night_is_resumed_without_trust(monkeypatch):
 def assert_contains(found, stored):
     """Assert that `found` has every stored value. It may have further fields."""
     if isinstance(stored, dict):
-        for name, value in stored.items():
-            assert_contains(found[name], value)
+        for name in stored.keys() - DROPPED:
+            assert_contains(found[name], stored[name])
     elif isinstance(stored, list):
         for one, value in zip(found, stored, strict=True):
             assert_contains(one, value)
@@ -194,7 +195,7 @@ def test_a_file_opens_whole(name, read):
 def test_a_run_with_a_clean_stop_keeps_its_finding(capsys):
     run = Path(shutil.copytree(RELEASES / "format-6/runs/clean-stop", "run"))
     record, results = run_directory.read_test_record(run), run_directory.read_results(run)
-    assert (record.history_format, results.format) == (5, 5)
+    assert record.history_format == 5
     assert_contains(msgspec.to_builtins(results), json.loads((run / "verdicts.json").read_text()))
     assert main(["check", str(run)]) == 0
     assert "finding: A graceful stop lost acknowledged writes" in capsys.readouterr().out

@@ -14,11 +14,16 @@ from splitbrain.harness.store.signatures import (
     list_symptom_keys,
     strip_run_specific_details,
 )
+from splitbrain.harness.store.upgrade.messages import derive_problem_fields
 from splitbrain.harness.verdict import Evidence, Verdict
 
 
 def results(outcome: Outcome, *verdicts: Verdict, problem: tuple[str, str] | None = None) -> Results:
-    problems = [ProblemRecord(kind=problem[0], message=problem[1])] if problem else []
+    problems = (
+        [ProblemRecord(kind=problem[0], message=problem[1], **derive_problem_fields(*problem))]
+        if problem
+        else []
+    )
     return Results(
         outcome=outcome,
         summary="",

@@ -13,8 +13,9 @@ from typing import Any
 
 import pytest
 
+from splitbrain.harness.file_patterns import classify_file
 from splitbrain.harness.worlds import InjectionError, conformance
-from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES, SyscallFault, classify_file
+from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES, SyscallFault
 from splitbrain.harness.worlds.netns.cluster import Netns
 from splitbrain.harness.worlds.real.disk_faults import DISK_CAPABILITIES
 from splitbrain.harness.worlds.syscall_numbers import get_architecture

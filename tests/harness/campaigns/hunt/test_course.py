@@ -17,10 +17,12 @@ from splitbrain.harness import store
 from splitbrain.harness.campaigns.index.hunt import format_names_grouped_by_reason, summarize
 from splitbrain.harness.campaigns.night.work import EntryRunner
 from splitbrain.harness.cli import main
+from splitbrain.harness.store import formats
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store.failure_kinds import format_title
 from splitbrain.harness.store.night import RunRecord, TrialRecord
 from splitbrain.harness.store.signatures import LACKS_EVIDENCE, NOT_SET_UP
+from splitbrain.harness.store.upgrade.failure_names import translate_name
 from splitbrain.harness.verdict import Verdict
 from splitbrain.harness.worlds.errors import SLOW_START
 from tests.support.night_command import last
@@ -445,15 +447,21 @@ def test_the_stored_sample_opens_whole_and_is_extended(sample, tmp_path):
             "late_checks": [],
             "findings": [],
         }
-        added["former_names"] = None
         added |= {"images": None, "losses": {}, "exercise": None, "impact": None, "promised_entries": {}}
         run |= {"standings": [], "withstood": [], "waited_seconds": 0.0, "missing": ""}
+        if trial := run["trial"]:
+            trial["symptoms"] = [*map(translate_name, trial["symptoms"])]
+            for one in trial["failures"]:
+                one |= {name: translate_name(one[name]) for name in ("symptom", "follows")}
         run |= {"role": "trial", "faults": None, "trial": run["trial"] and run["trial"] | added}
     for entry in expected["entries"]:
         entry |= {"fault_count": 0, "unfinished_causes": [], "probes": [], "fallback": ""}
         entry |= {"cell": None, "is_advisory": False, "stride": 0.0, "batch": 1}
     expected["hunt"] = {"places": None, "fallback": "", "checklist": None} | expected["hunt"]
-    assert msgspec.to_builtins(store.read(sample, record.NightRecord)) == expected | {"kept": []}
+    assert msgspec.to_builtins(store.read(sample, record.NightRecord)) == expected | {
+        "kept": [],
+        "format": formats.NIGHT,
+    }
     before = summarize(last(tmp_path))
     assert main(["hunt", "--resume", "--budget=1h", "--trials=1"]) == 1
     after = summarize(last(tmp_path))

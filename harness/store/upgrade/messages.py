@@ -1,13 +1,12 @@
-"""Derives codes from the messages of old stores, and of programs that state no code.
+"""Derives from the messages in old files what today's files have as codes and fields.
 
-This is the only module that decides anything by the words of splitbrain's own messages. The words here are
-those of the old releases, so they stay as they are when a message is reworded.
+The words here are those of the old releases, so they stay as they are when a message is reworded.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from typing import Any
 
 from splitbrain.harness.errors import ErrorCode
 
@@ -23,14 +22,7 @@ _PRIORITIES = {
     "not valid when it was last done": "failed-before",
     "failed on real processes": "failed-for-real",
 }
-
-STALE_UPDATE = re.compile(
-    r"Stale read(?=(?: on key (?:(?!: process ).)*)?: process \S+(?: on \S+)? replaced )"
-)
-"""The start of evidence whose kind is "stale-read", but whose operation is a compare-and-set."""
-
-UNCLASSIFIED = "unclassified"
-"""The code of a problem of which only the text is known, such as an exception in an adapter."""
+_STALE_UPDATE = re.compile(r"Stale read(?: on key (?:(?!: process ).)*)?: process \S+(?: on \S+)? replaced ")
 
 
 def derive_error_code(message: str) -> str | None:
@@ -55,25 +47,23 @@ def derive_problem_fields(kind: str, message: str) -> dict[str, str | None]:
         return {"code": "invariant", "node": node, "detail": message.partition(":")[0]}
     if kind == "setup" and "did not become ready within" in message:
         return {"code": "slow-start"}
-    return {"code": UNCLASSIFIED, "detail": message.strip().partition("\n")[0]}
+    return {}
 
 
-def derive_reason_code(reason: str) -> str:
-    """Return the code of the reason why a night's entry has no outcome, or ""."""
-    return next((code for prefix, code in _REASON_PREFIXES.items() if reason.startswith(prefix)), "")
+def complete_entry(entry: dict[str, Any]) -> None:
+    """Give an entry of a night the codes of its `reason` and its `because`."""
+    codes = (code for prefix, code in _REASON_PREFIXES.items() if entry.get("reason", "").startswith(prefix))
+    entry["reason_code"] = next(codes, "")
+    entry["priority"] = _PRIORITIES.get(entry.get("because", ""), "")
 
 
-def derive_priority(because: str) -> str:
-    """Return the code of the reason why a night's entry was moved forward, or ""."""
-    return _PRIORITIES.get(because, "")
-
-
-def find_accused_position(summary: str, descriptions: Sequence[object]) -> int | None:
-    """Return the position of the operation that the first release's evidence blames: it is named first."""
-    found = [(summary.find(str(text)), position) for position, text in enumerate(descriptions)]
-    return min((one for one in found if one[0] >= 0), default=(0, None))[1]
-
-
-def is_promise_of_stale_reads(promise: str) -> bool:
-    """Return whether a promise of the first release allows stale reads."""
-    return promise.startswith("Nothing about freshness")
+def complete_evidence(evidence: dict[str, Any]) -> None:
+    """Add the details that a piece of evidence has only in its summary."""
+    summary, details = evidence["summary"], evidence.setdefault("details", {})
+    if _STALE_UPDATE.match(summary):
+        details.setdefault("function", "cas")
+    if evidence.get("kind") is None and isinstance(operations := details.get("operations"), list):
+        # The first release names the operation that it blames before the others.
+        named = [one for one in operations if str(one) in summary]
+        if named and details.get("stuck") not in operations:
+            details["stuck"] = min(named, key=lambda one: summary.find(str(one)))

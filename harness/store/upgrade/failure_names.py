@@ -42,8 +42,8 @@ _SHARED_NAMES = {
     "Elements of the set are wrong": "set-full",
 }
 """The checkers and kinds of evidence that had each name. The first one gives the translation."""
-NAMES_BY_SOURCE = {one: name for name, sources in _SHARED_NAMES.items() for one in sources.split()}
-_BY_ONLINE_KIND = {one.partition(":")[2]: name for one, name in NAMES_BY_SOURCE.items() if ":" in one}
+_NAMES_BY_SOURCE = {one: name for name, sources in _SHARED_NAMES.items() for one in sources.split()}
+_BY_ONLINE_KIND = {one.partition(":")[2]: name for one, name in _NAMES_BY_SOURCE.items() if ":" in one}
 
 _PATTERNS = {
     kinds.CRASH: "An agent crashed: {}",
@@ -89,6 +89,11 @@ def translate_name(name: str, has_failed: bool = True) -> str:
     return kinds.join_key("broken-invariant", name)
 
 
+def is_former_crash_name(name: str) -> bool:
+    """Return whether only a run with `crash_names.add_former_names` can match a stored name."""
+    return not kinds.is_key(name) and kinds.get_kind(translate_name(name)) == kinds.CRASH
+
+
 def _guess_former_name(key: str) -> str:
     """Return the most likely name that release 0.4.0 had for a key, if the failure itself is not at hand."""
     kind, _, subject = key.partition(":")
@@ -97,12 +102,7 @@ def _guess_former_name(key: str) -> str:
     if kind == "broken-invariant":
         return subject
     sources = key, *kinds.get_row(key).sources.split()[:1], kind
-    return next(filter(None, map(NAMES_BY_SOURCE.get, sources)), kinds.format_title(key))
-
-
-def add_former_names(keys: Iterable[str]) -> frozenset[str]:
-    """Return the keys and their names, as `Test.known_symptoms` has them. A workload may look for either."""
-    return frozenset(name for key in keys for name in (key, _guess_former_name(key)))
+    return next(filter(None, map(_NAMES_BY_SOURCE.get, sources)), kinds.format_title(key))
 
 
 def list_former_names(failure: Failure) -> list[str]:
@@ -118,7 +118,7 @@ def list_former_names(failure: Failure) -> list[str]:
         name = (source.detail or "a broken invariant").partition(", ")[0]
         return [_BY_ONLINE_KIND.get(kinds.slugify(name), kinds.capitalize(name))]
     kind = str(details.get("kind", ""))
-    shared = NAMES_BY_SOURCE.get(f"{source.checker}:{kinds.slugify(kind)}") or NAMES_BY_SOURCE.get(
+    shared = _NAMES_BY_SOURCE.get(f"{source.checker}:{kinds.slugify(kind)}") or _NAMES_BY_SOURCE.get(
         source.checker
     )
     name = shared or ": ".join(filter(None, (f"{kinds.capitalize(source.checker)} broken", kind)))
@@ -138,7 +138,7 @@ def get_symptom_name(names: Mapping[str, Sequence[str]], key: str) -> str:
     return (names.get(key) or [_guess_former_name(key)])[0]
 
 
-def map_former_names(results: Results) -> dict[str, str]:
+def _map_former_crash_keys(results: Results) -> dict[str, str]:
     """Map the keys that the run's crashes had under the naming rules of earlier releases to today's."""
 
     def get_key(problem: ProblemRecord) -> str:
@@ -174,25 +174,6 @@ def list_matching_keys(results: Results, name: str) -> list[str]:
     names = name, re.sub(r" \S*\(hidden\)\S*", "", hide_recent_secrets(name)).rstrip(" .,:;")
     failures = sorted(list_all_failures(results), key=lambda one: one.rank)
     keys = [one.key for one in failures if {one.title, *list_former_names(one)}.intersection(names)]
-    crashes = map_former_names(results)
+    crashes = _map_former_crash_keys(results)
     keys += [crashes[key] for key in map(translate_name, names) if key in crashes]
     return keys or [translate_name(name, results.outcome in FAILED or results.outcome == "allowed")]
-
-
-def translate_results(results: Results) -> Results:
-    """Replace the names in `Results.failures` by keys, and return the results."""
-    for one in results.failures:
-        one.symptom, one.follows = (
-            list_matching_keys(results, name)[0] for name in (one.symptom, one.follows)
-        )
-    return results
-
-
-def map_successors(records: Iterable[Mapping[str, Sequence[str]]]) -> dict[str, list[str]]:
-    """Map the translation of each old name to the keys that have it in these `map_symptom_names`."""
-    successors: dict[str, list[str]] = {}
-    for key, names in (item for record in records for item in record.items()):
-        for old in map(translate_name, names):
-            if key not in (keys := successors.setdefault(old, [])):
-                keys.insert(0 if key == old else len(keys), key)
-    return successors

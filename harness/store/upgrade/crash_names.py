@@ -1,7 +1,7 @@
-"""The names that release 0.3.0 gave to errors, which its scripts, nights and `ignore` patterns still hold.
+"""The names that releases 0.3.0 and 0.4.0 gave to errors, which scripts, images and `ignore` patterns hold.
 
 Such a name may come from any line near the end of a log, so it cannot be derived from today's name. This
-module keeps that release's rules where they differ from today's. Do not improve them.
+module keeps the rules of 0.3.0 where they differ from today's. Do not improve them.
 """
 
 from __future__ import annotations
@@ -12,7 +12,10 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import replace
 from typing import BinaryIO
 
+from msgspec import structs
+
 from splitbrain.harness.log_errors import formats
+from splitbrain.harness.log_errors.causes import name_plain_cause
 from splitbrain.harness.log_errors.formats import get_value, search
 from splitbrain.harness.log_errors.lines import (
     LogLine,
@@ -21,6 +24,7 @@ from splitbrain.harness.log_errors.lines import (
     parse_fields,
     read_raw_lines,
 )
+from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.log_errors.traces import Trace, build_record, parse_reports, remove_variable_words
 
 _FORMATS = (
@@ -56,6 +60,23 @@ _RANKS = {
 }
 
 
+def add_former_names(
+    error: LoggedError,
+    file: BinaryIO,
+    begin: int,
+    status: str,
+    nodes: Collection[str],
+    is_sidecar: Callable[[str], bool],
+) -> LoggedError:
+    """Return the error that `find_cause` has found for these arguments, with its other names."""
+    begin = begin if begin <= file.seek(0, 2) else 0  # the log was shortened
+    names = {
+        "former_name": _name_crash_as_before(file, begin, status, nodes, is_sidecar),
+        "previous_name": name_plain_cause(file, begin, status, nodes, is_sidecar),
+    }
+    return structs.replace(error, **{field: name for field, name in names.items() if name != error.name})
+
+
 def name_trace_as_before(trace: Trace, nodes: Collection[str]) -> str:
     format_ = trace.format
     own = next((one for one in trace.frames if one.lastindex and not search(format_.foreign, one[0])), None)
@@ -73,7 +94,7 @@ def name_trace_as_before(trace: Trace, nodes: Collection[str]) -> str:
     return f"{label[:120]} in {frame}" if frame else label
 
 
-def name_crash_as_before(
+def _name_crash_as_before(
     file: BinaryIO, begin: int, status: str, nodes: Collection[str], is_sidecar: Callable[[str], bool]
 ) -> str:
     size = file.seek(0, 2)

@@ -1,0 +1,21 @@
+"""Everything that knows what earlier releases stored. No other module asks for a file's version.
+
+    documents      `upgrade`, which every reader calls before it decodes a file
+    runs           the corrections that need several files of a run
+    messages       the codes that old files have only as words
+    failure_names  the English names that failures had before they had keys
+    crash_names    the earlier rules for naming a crash
+    bug_names      the earlier names of proconsul's bugs
+
+To change a format, raise its number in `harness.store.formats`. A new field needs only a default that is true
+of older files. Any other change needs a step in `documents`.
+"""
+
+from splitbrain.harness.store.upgrade.documents import (
+    check_directory_formats,
+    check_store_formats,
+    reject_newer_format,
+    upgrade,
+)
+
+__all__ = ["check_directory_formats", "check_store_formats", "reject_newer_format", "upgrade"]
