@@ -101,6 +101,8 @@ def test_a_store_keeps_its_verdicts_and_its_evidence(name, outcomes, evidence, p
             ["harm:busy-loop", MISSING, UNAVAILABLE],
         ),
         ("cd88f789", "hunt", 3, ["no liveness"] * 2 + ["valid"] * 6, ["not-recovered"] * 2),
+        ("0edbbeb3", "programs", 1, ["invalid"] * 4 + ["valid"] * 4, [MISSING] * 2 + ["stale-read"] * 2),
+        ("0edbbeb3", "hunt", 1, ["invalid"] * 3 + ["valid"], [MISSING] * 3),
     ],
 )
 def test_a_store_keeps_its_verdicts_and_its_keys(name, code, outcomes, keys, project):
@@ -122,7 +124,7 @@ def test_a_hunt_keeps_its_checklist(project):
     assert "new address" in Path("../stores/hunt/summary.md").read_text()
 
 
-@pytest.mark.parametrize("release", ["3d3b6103", "ca1da9bf", "cd88f789"])
+@pytest.mark.parametrize("release", ["3d3b6103", "ca1da9bf", "cd88f789", "0edbbeb3"])
 def test_a_finished_hunt_is_not_resumed(project):
     assert "finished" in run("splitbrain hunt --resume --trust --store=../stores/hunt", code=64)
 
@@ -134,6 +136,12 @@ def test_a_finished_hunt_is_not_resumed(project):
         ("3d3b6103", "../scenarios/overlap-never-syncs.json", 1, "Leader Completeness"),
         ("ca1da9bf", "--trust ../scenarios/own-faults.json", 0, "\nvalid: "),
         ("cd88f789", "--trust ../scenarios/unavailable.json", 3, "no liveness"),
+        (
+            "0edbbeb3",
+            "../stores/programs/register-partition-leader/20270105T184335/scenario.json",
+            1,
+            "returned",
+        ),
     ],
 )
 def test_a_simulated_scenario_keeps_its_outcome(arguments, code, expected, project):
@@ -150,6 +158,8 @@ def test_a_simulated_scenario_keeps_its_outcome(arguments, code, expected, proje
         ("3d3b6103", "scenarios/notes-script.json", 1, "The check “kept” failed: missing IDs"),
         ("ca1da9bf", "scenarios/shelf-script.json", 1, "The check “listed” failed: missing IDs"),
         ("cd88f789", "scenarios/errors-script.json", 1, "“listed” failed: missing IDs"),
+        ("0edbbeb3", "stores/programs/invariant-crash-images/20270105T184209/crash.image", 1, "missing IDs"),
+        ("0edbbeb3", "stores/hunt/invariant-scenario/20270105T184324/script.json", 1, "missing IDs"),
     ],
 )
 def test_a_failure_of_real_processes_returns(name, code, expected, real_processes, project):
@@ -170,3 +180,13 @@ def test_a_failure_of_real_processes_returns(name, code, expected, real_processe
 )
 def test_a_kept_failure_keeps_its_exit_code(command, code, real_processes, project):
     run(command, code=code)
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("release", ["0edbbeb3"])
+def test_the_programs_of_the_last_release_work(real_processes, project, tmp_path):
+    path = os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"]])
+    environment = os.environ | {"PATH": path, "TMPDIR": str(tmp_path)}
+    output = subprocess.check_output(["bash", "run.sh"], env=environment, text=True)
+    codes = re.findall(r"^want (\d+) got (\d+)", output, re.M)
+    assert len(codes) == 9 and all(want == got for want, got in codes), output
