@@ -21,10 +21,10 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.history import Op
 from splitbrain.harness.run.loop import run
-from splitbrain.harness.systems import Options, System
+from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import KV, Refused
 from splitbrain.harness.systems.memory.adapter import Memory as MemorySystem
-from splitbrain.harness.test import Checker, Client, Environment, Package, Test
+from splitbrain.harness.test import Checker, Client, Environment, Package, Test, Workload
 from splitbrain.harness.worlds import Cluster
 from splitbrain.harness.worlds.memory import Memory as MemoryWorld
 
@@ -49,14 +49,12 @@ class RegisterClient:
         await self.kv.close()
 
 
-class Registers:
+class Registers(Workload):
     """A workload of 100 registers with unique values."""
 
     name = "registers"
     time_limit = 3600.0
     rate = 1e9  # as fast as it goes
-    models: frozenset[str] | None = None
-    claim: str | None = None
 
     def __init__(self, operations: int) -> None:
         self.operations = operations
@@ -80,20 +78,8 @@ class Registers:
 
         return gen.limit(self.operations, gen.mix(read, write, cas))
 
-    def long_fault_seconds(self, system: System, options: Options) -> float:
-        return 0.0
-
-    def final_generator(self, test: Test) -> Source:
-        return None
-
-    def get_blocking_seconds(self, operation: Operation) -> float:
-        return 0.0
-
     def make_probe_operation(self) -> Operation:
         return Operation("read", key=0)
-
-    def get_seconds_to_run_after_heal(self, test: Test) -> float:
-        return 0.0
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return RegisterClient(await test.system.open_key_value_client(cluster, test.options, node))

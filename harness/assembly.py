@@ -62,7 +62,6 @@ def new_test_record(spec: Spec) -> TestRecord:
     The record's fields `started`, `command`, `promise` and `marks` are left empty. Raises
     `registry.UnknownName` if the spec's workload is unknown, and NemesisError for a mistake in a plan's file.
     """
-    from splitbrain.harness.test import get_traits
 
     workload = find_workload(spec.workload)
     if is_plan_file(spec.nemesis):
@@ -77,7 +76,7 @@ def new_test_record(spec: Spec) -> TestRecord:
         else "-".join(filter(None, (plan.mixture, *plan.kinds, plan.images.kind if plan.images else "")))
     )
     name = re.sub(r"[^\w.-]+", "-", f"{workload.name}-{faults}")
-    spec = _add_required_settings(spec, get_traits(workload).features, plan.list_words(MAINTENANCE.name))
+    spec = _add_required_settings(spec, frozenset(workload.features), plan.list_words(MAINTENANCE.name))
     # A scenario may come from a faster run, but virtual time has no speed.
     if get_world_traits(spec.world).is_simulated:
         spec = msgspec.structs.replace(spec, speed=1)
@@ -144,7 +143,7 @@ def build_test(record: TestRecord, *, from_record: bool = False) -> Test:
     """
     from splitbrain import nemesis
     from splitbrain.harness import registry
-    from splitbrain.harness.test import Test, get_models
+    from splitbrain.harness.test import Test
     from splitbrain.nemesis import schedule
     from splitbrain.nemesis.long_faults import compute_min_time_limit
 
@@ -227,7 +226,7 @@ def build_test(record: TestRecord, *, from_record: bool = False) -> Test:
         build_longer_nemesis=partial(_build_longer_nemesis, record) if record.extends_time_limit else None,
     )
     promised = test.promise.model if test.promise is not None else None
-    if promised is not None and (models := get_models(chosen)) is not None and promised not in models:
+    if promised is not None and (models := chosen.models) is not None and promised not in models:
         raise registry.UnknownName(
             f"system {record.system!r} promises {chosen.name}: no consistency model {promised!r}; there are "
             f"{', '.join(sorted(models))}"
@@ -394,7 +393,7 @@ def _get_adapter_capabilities(system: System, options: Options) -> frozenset[str
     kinds = {"membership": Reconfigurable, "identity": Renamable}
     able = {ability for ability, kind in kinds.items() if isinstance(system, kind)}
     own = list_capabilities(
-        declared.list_maintenance_operations(system, options), declared.get_shrinking_operations(system)
+        declared.list_maintenance_operations(system, options), system.shrinking_operations
     )
     able |= list_membership_limits(system)
     return frozenset(able | own | ({"upgrade"} if options.upgrade_to else set()))

@@ -5,8 +5,8 @@ Rules
 1. A module is imported only when it is requested, because an unused world may need a missing library.
 2. A user's module is also searched for in the current directory, and last in the directories of
    `extend_module_search_path`.
-3. A class that lacks a member of its protocol is rejected here, so that it cannot fail in the middle of a
-   run.
+3. A class that lacks a member of its protocol, or has an attribute of another type, is rejected here, so that
+   it cannot fail in the middle of a run. Other code reads the attributes without a check.
 """
 
 from __future__ import annotations
@@ -21,10 +21,13 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
+from splitbrain.harness.attribute_types import find_type_error, read_annotations
 from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.faults.names import suggest_kind
 from splitbrain.harness.systems import System, declared
+from splitbrain.harness.systems.abilities import Maintainable
 from splitbrain.harness.systems.described import is_system_file
+from splitbrain.harness.systems.finding_rules import get_finding_rules
 from splitbrain.harness.systems.known import KnownResult
 from splitbrain.harness.systems.log_patterns import LogPatterns
 from splitbrain.harness.systems.support.raft_logs import COMMON_PATTERNS
@@ -50,29 +53,6 @@ SYSTEMS: Mapping[str, str] = {
     "maelstrom": "splitbrain.harness.systems.maelstrom:Maelstrom",
     "memory": "splitbrain.harness.systems.memory:Memory",
 }
-
-LATER_SYSTEM_ATTRIBUTES = frozenset(
-    (
-        "accepts_other_settings",
-        "choices",
-        "default_nodes",
-        "default_workloads",
-        "failing_findings",
-        "ignored_findings",
-        "leadership",
-        "log_patterns",
-        "packages",
-        "ports",
-        "search_space",
-        "shrinking_operations",
-        "topologies",
-        "works_without_messages",
-    )
-)
-"""The attributes that `System` lacked in an earlier release. `harness.systems.declared` reads them."""
-
-_OPTIONAL = frozenset({"list_requirements", "acts_like", *LATER_SYSTEM_ATTRIBUTES})
-"""Members that a class written for an earlier release lacks, if it does not inherit from the protocol."""
 
 _also_searched: Sequence[Path] = ()
 
@@ -115,6 +95,12 @@ def create_system(name: str) -> System:
     if "." in name and ":" not in name:
         raise UnknownName(f"no system {name!r}; the name of a system file must end in .toml")
     made: System = instantiate_class_by_name("system", name, SYSTEMS, System)
+    if isinstance(made, Maintainable) and (mistake := find_type_error(made, Maintainable)):
+        raise UnknownName(f"system {name!r}: {mistake}")
+    try:
+        get_finding_rules(made)
+    except ValueError as error:
+        raise UnknownName(f"system {name!r}: {error}") from error
     return made
 
 
@@ -133,12 +119,18 @@ def find_adapter_class(name: str, *, may_import: bool) -> object:
 
 def get_default_nodes(name: str) -> int | None:
     """Return the named system's own default of `--nodes`, if it has one. Imports its adapter."""
-    return declared.get_default_nodes(find_adapter_class(name, may_import=True))
+    return adapter.default_nodes if (adapter := _create_adapter_if_usable(name)) else None
 
 
-def get_default_workloads(name: str) -> tuple[str, ...]:
+def get_default_workloads(name: str) -> Sequence[str]:
     """Return the named system's own default workloads, if it has any. Imports its adapter."""
-    return declared.get_default_workloads(find_adapter_class(name, may_import=True))
+    return adapter.default_workloads if (adapter := _create_adapter_if_usable(name)) else ()
+
+
+def _create_adapter_if_usable(name: str) -> System | None:
+    with suppress(UnknownName):  # the later call of `create_system` for the run reports it
+        return None if is_system_file(name) else create_system(name)
+    return None
 
 
 def list_log_patterns(name: str) -> list[LogPatterns]:
@@ -151,8 +143,8 @@ def instantiate_class_by_name(kind: str, name: str, table: Mapping[str, str], pr
     """Look up the class called `name`, and return a new instance of it.
 
     `name` is either `module:Class`, or a key of `table`, which maps built-in names to that form. `kind` is a
-    word for error messages, such as "system". Raises UnknownName if there is no such class, or if it lacks a
-    member of `protocol`.
+    word for error messages, such as "system". Raises UnknownName if there is no such class, or if it does
+    not fit `protocol`.
     """
     if name not in table and ":" not in name:
         raise UnknownName(f"no {kind} {name!r}; there are {', '.join(table)}, or your own as module:Class")
@@ -167,15 +159,15 @@ def instantiate_class_by_name(kind: str, name: str, table: Mapping[str, str], pr
             raise UnknownName(
                 f"{kind} {name!r} cannot be made without arguments: {describe_exception(error)}"
             ) from error
-        members = {*protocol.__annotations__, *(n for n in vars(protocol) if not n.startswith("_"))}
-        lacking = sorted(
-            member for member in members if not hasattr(made, member) and member not in _OPTIONAL
-        )
+        members = {*read_annotations(protocol), *(n for n in vars(protocol) if not n.startswith("_"))}
+        lacking = sorted(member for member in members if not hasattr(made, member))
     if lacking:
         raise UnknownName(
             f"{kind} {name!r} lacks {', '.join(lacking)}: splitbrain.{protocol.__name__} documents each "
             "method, and its subclasses inherit the optional ones"
         )
+    if name not in table and (mistake := find_type_error(made, protocol)):
+        raise UnknownName(f"{kind} {name!r}: {mistake}")
     return made
 
 

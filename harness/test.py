@@ -8,20 +8,16 @@ from __future__ import annotations
 import asyncio
 import inspect
 from abc import abstractmethod
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from random import Random
-from types import SimpleNamespace
 from typing import (
     TYPE_CHECKING,
     Any,
     ClassVar,
     Literal,
     Protocol,
-    TypeGuard,
-    cast,
-    get_args,
     runtime_checkable,
 )
 
@@ -36,6 +32,7 @@ from splitbrain.harness.systems import Options, Promise, System
 from splitbrain.harness.systems.lookups import LeaderLookup, LeaderLookupRecorder
 from splitbrain.harness.systems.support.keys import KeyPrefixClient
 from splitbrain.harness.verdict import Verdict, Violation
+from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import (
     Cluster,
     ClusterOfExistingNodes,
@@ -127,7 +124,7 @@ class OnlineChecker(Protocol):
 
 
 class WorkloadTraits(Protocol):
-    """The optional attributes of a `Workload`. The harness reads them with `get_traits`."""
+    """The optional attributes of a `Workload`."""
 
     detects: Sequence[Anomaly] = ()
     """The anomalies of which it shows a single occurrence. A hunt pairs it with faults that aim at them."""
@@ -155,49 +152,8 @@ class WorkloadTraits(Protocol):
     """Its relative share of a sweep's time."""
     sweep_rates: Sequence[float] = ()
     """The rates that a sweep draws from, in place of the system's."""
-
-
-def get_traits(workload: object) -> WorkloadTraits:
-    """Return a workload's traits. It need not inherit the defaults.
-
-    A workload that is older than a trait may use its name for something else. A value of another type, or an
-    unknown anomaly, therefore gives the default.
-    """
-    traits = {}
-    for name in WorkloadTraits.__annotations__:
-        own = getattr(workload, name, None)
-        traits[name] = own if _is_trait(name, own) else getattr(WorkloadTraits, name)
-    return cast(WorkloadTraits, SimpleNamespace(**traits))
-
-
-def list_ignored_traits(workload: object) -> list[str]:
-    """Return the names of the traits for which `get_traits` ignores the workload's data."""
-    own = {name: getattr(workload, name, None) for name in WorkloadTraits.__annotations__}
-    return [name for name, one in own.items() if not (one is None or callable(one) or _is_trait(name, one))]
-
-
-def _is_trait(name: str, value: object) -> bool:
-    match name:
-        case "detects":
-            return _is_list_of(value, str) and {*value} <= {*get_args(Anomaly)}
-        case "features":
-            return isinstance(value, frozenset) and _is_list_of(value, str)
-        case "sweep_rates":
-            return isinstance(value, Sequence) and _is_list_of(value, int, float)
-        case "hunt_weight" | "sweep_weight":
-            return isinstance(value, int | float)
-    return isinstance(value, int) and value in (False, True)
-
-
-def _is_list_of(value: object, *types: type) -> TypeGuard[Collection[Any]]:
-    is_list = isinstance(value, list | tuple | set | frozenset | range)
-    return is_list and all(isinstance(one, types) for one in cast(Collection[object], value))
-
-
-def get_models(workload: object) -> Collection[str] | None:
-    """Return `Workload.models`, which the first release lacked. A value of another type gives None."""
-    models = getattr(workload, "models", None)
-    return models if _is_list_of(models, str) else None
+    profile: WorkloadProfile = WorkloadProfile()
+    """What its operations mean, for the report and the checks that all workloads share."""
 
 
 class Workload(WorkloadTraits, Protocol):
@@ -614,7 +570,7 @@ class Test:
     @property
     def has_load(self) -> bool:
         """Whether clients perform a workload. A scripted test may have only its own requests."""
-        return not get_traits(self.workload).is_idle
+        return not self.workload.is_idle
 
     @property
     def requires_evidence(self) -> bool:
@@ -672,8 +628,7 @@ class Test:
         default (`Workload.claim`) is used.
         """
         promised = self.system.promises(self.options).get(self.workload.name)
-        claim = self.workload.claim  # in the first release, a workload could have a method of that name
-        return promised or (Promise(claim) if claim and isinstance(claim, str) else None)
+        return promised or (Promise(claim) if (claim := self.workload.claim) else None)
 
     @property
     def seconds_after_heal(self) -> float:

@@ -70,18 +70,11 @@ class WorkloadProfile:
 
 
 def get_profile(workload: object) -> WorkloadProfile:
-    """Return the profile of a workload or of its class, or an empty one if it has none.
-
-    A workload that is older than profiles may use the attribute for something else, which is ignored.
-    """
-    name = getattr(workload, "name", None)
+    """Return the profile of a workload or of its class. It is inherited only together with the name."""
+    name, profile = getattr(workload, "name", None), getattr(workload, "profile", WorkloadProfile())
     classes = (workload if isinstance(workload, type) else type(workload)).__mro__
-    candidates = (getattr(holder, "profile", None) for holder in (workload, *classes))
-    profile = next((found for found in candidates if isinstance(found, WorkloadProfile)), None)
     owner = next((base for base in classes if vars(base).get("profile") is profile), workload)
-    if isinstance(profile, WorkloadProfile) and getattr(owner, "name", name) == name:
-        return profile
-    return WorkloadProfile()
+    return profile if getattr(owner, "name", name) == name else WorkloadProfile()
 
 
 def find_profile(name: str) -> WorkloadProfile:

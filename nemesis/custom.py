@@ -81,7 +81,7 @@ class _UserNemesisAdapter:
         own, lock = instances.setdefault(effects.identify(operation).kind, (self._own, asyncio.Lock()))
         async with lock:
             call = self._call(own, environment, operation)
-            return await _record_effects(call, environment, operation, _get_declared_kinds(own))
+            return await _record_effects(call, environment, operation, own.acts_like)
 
     async def _call(self, own: Nemesis, environment: Environment, operation: Operation) -> Any:
         cluster, fault = environment.cluster, effects.identify(operation)
@@ -144,11 +144,6 @@ async def _record_effects(
     return {**value, "ended_nodes": sorted(ended.union(*at_start)), **declared}
 
 
-def _get_declared_kinds(own: Nemesis) -> Sequence[str] | None:
-    """Return `acts_like`. A user's class need not inherit the default."""
-    return getattr(own, "acts_like", None)
-
-
 class _Instances(dict[str, tuple[Nemesis, asyncio.Lock]]):
     """The instance of each user's class that performs all its faults in a run, one call at a time."""
 
@@ -191,9 +186,7 @@ def load_user_nemesis_factory(name: str, from_record: bool) -> Factory:
         )
     except registry.UnknownName as error:
         raise NemesisError(str(error)) from error
-    if isinstance(_get_declared_kinds(own), str):
-        raise NemesisError(f'{name}: acts_like: it must be a list of kinds of fault, as in ["kill"]')
-    if mistake := find_unknown_kind_error(_get_declared_kinds(own) or ()):
+    if mistake := find_unknown_kind_error(own.acts_like or ()):
         raise NemesisError(f"{name}: acts_like: {mistake}")
     kind = _choose_name(re.sub(r"(?<=[a-z0-9])(?=[A-Z])", "-", name.rpartition(":")[2]).lower())
 

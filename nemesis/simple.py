@@ -21,7 +21,6 @@ from splitbrain.harness.faults.kinds import FaultId, FaultKind, FaultRecord
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.systems.addresses import explain_fixed_addresses
 from splitbrain.harness.systems.clients import Refused
-from splitbrain.harness.systems.declared import get_ports
 from splitbrain.harness.systems.support.streams import open_stream
 from splitbrain.harness.test import Environment, Package
 from splitbrain.harness.waiting import wait_until
@@ -148,7 +147,7 @@ async def _await_listeners(environment: Environment, nodes: Sequence[str]) -> No
 
 
 async def _is_listening(environment: Environment, node: str) -> bool:
-    for port in get_ports(environment.system)[:1]:
+    for port in [*environment.system.ports][:1]:
         with suppress(Refused, TimeoutError):
             async with asyncio.timeout(_CONNECT_SECONDS):
                 (await open_stream(environment.cluster, node, port))[1].close()

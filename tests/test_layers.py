@@ -36,7 +36,7 @@ LAYERS = {
         generator worlds
         __init__.py history
         log_errors file_patterns.py workers workload_profile.py
-        secrecy text_files.py
+        attribute_types.py secrecy text_files.py
         durations.py errors.py kernels limits.py remedies.py terminal.py verdict.py waiting.py /impl
     """,
     "harness/campaigns/": """

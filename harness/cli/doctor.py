@@ -15,7 +15,6 @@ from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
 from splitbrain.harness.store.spec import generate_node_names
 from splitbrain.harness.systems import Options
-from splitbrain.harness.systems.declared import get_search_space
 from splitbrain.harness.worlds import ConfigurableWorld, SetupError, World
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
@@ -132,7 +131,7 @@ def _examine_faults(world: World) -> dict[str, str | None]:
 
 def _examine_system(name: str) -> str | None:
     system = registry.create_system(name)
-    count = max(get_search_space(system).nodes)
+    count = max(system.search_space.nodes)
     return system.find_setup_problem(Options(tuple(generate_node_names(count)), servers=count))
 
 

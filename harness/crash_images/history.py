@@ -15,7 +15,7 @@ from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.history import NEMESIS, History, Op
 from splitbrain.harness.systems.described.system import DescribedSystem
-from splitbrain.harness.test import Test, get_traits
+from splitbrain.harness.test import Test
 
 _ACTIVE_KEYS, _LATEST_KEYS, _OLDER_KEYS = 8, 20, 8
 
@@ -84,7 +84,7 @@ def end_by_crash(invocation: Op, index: int, time_ns: int) -> Op:
 
 def checks_timeouts(test: Test) -> bool:
     """Return whether the workload's verdict depends on times, which an image does not preserve."""
-    needs_true_clocks = get_traits(test.workload).needs_true_clocks
+    needs_true_clocks = test.workload.needs_true_clocks
     return needs_true_clocks or bool(test.workload.long_fault_seconds(test.system, test.options))
 
 

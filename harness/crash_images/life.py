@@ -40,8 +40,7 @@ from splitbrain.harness.faults.kinds import MAINTENANCE
 from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.systems.declared import get_shrinking_operations
-from splitbrain.harness.test import Test, get_traits
+from splitbrain.harness.test import Test
 
 _UPCOMING_MAX = 200
 _MAINTENANCE_SHARE = 0.25
@@ -67,7 +66,7 @@ def choose_life(
 
     A control only has to show that the workload can go on. `like` is the life of a failure to repeat.
     """
-    if checks_timeouts(test) or not get_traits(test.workload).continues_after_crash:
+    if checks_timeouts(test) or not test.workload.continues_after_crash:
         return None
     count, random = int(history.time.searchsorted(time_ns, "right")), Random(time_ns)
     interrupted, performed = list_interrupted_maintenance(history, time_ns), _list_maintenance(test, history)
@@ -108,12 +107,12 @@ def _list_maintenance(test: Test, history: History) -> dict[str, Maintenance]:
         record.subject: Maintenance(record.subject, record.nodes)
         for record in sorted(records, key=lambda record: len(record.nodes or ()))
         if record.nodes and record.has_taken_effect
-        if record.subject not in get_shrinking_operations(test.system)
+        if record.subject not in test.system.shrinking_operations
     }
 
 
 def _may_cover_loss(test: Test, events: Sequence[Op]) -> bool:
-    if "lost write" in get_traits(test.workload).detects or list_first_reads(test, events):
+    if "lost write" in test.workload.detects or list_first_reads(test, events):
         return False
     return test.workload.final_generator(test) is not None
 

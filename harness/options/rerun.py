@@ -34,7 +34,6 @@ def build_rerun_command(spec: Spec, prefix: Sequence[str] | None = None) -> list
 def spec_to_arguments(spec: Spec) -> list[str]:
     """Return the command-line options that reproduce the run: `--workload`, `--nemesis`, and all non-default
     values."""
-    from splitbrain.harness.test import get_traits
 
     nodes, defaults = len(spec.nodes) // spec.datacenters, find_workload(spec.workload)
     # With --hosts or --containers, the default is one node for each of them.
@@ -47,7 +46,7 @@ def spec_to_arguments(spec: Spec) -> list[str]:
         "rate": None if is_system_file(spec.system) and not spec.measures_capacity else defaults.rate,
         "time_limit": find_default_time_limit(spec),
     }
-    if spec.concurrency < len(spec.nodes) and get_traits(defaults).is_passive:
+    if spec.concurrency < len(spec.nodes) and defaults.is_passive:
         implied["concurrency"] = None  # the default would be raised
     found = [f"--workload={spec.workload}", f"--nemesis={spec.nemesis}"]
     for option in TABLE:

@@ -188,9 +188,8 @@ def build_spec_fields(options: RunOptions | Options) -> dict[str, Any]:
 
 def count_needed_clients(workload: str, nodes: int) -> int:
     """Return the fewest clients with which a workload can pass. A passive one must observe every node."""
-    from splitbrain.harness.test import get_traits
 
-    return nodes if get_traits(assembly.find_workload(workload)).is_passive else 1
+    return nodes if assembly.find_workload(workload).is_passive else 1
 
 
 def build_spec(options: RunOptions | Options, workload: str, nemesis: str) -> Spec:

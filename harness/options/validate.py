@@ -29,7 +29,6 @@ from splitbrain.harness.secrecy import HIDDEN, note_public, note_secrets
 from splitbrain.harness.store.redaction import list_argument_secrets, redact_argument
 from splitbrain.harness.store.spec import BaseSpec
 from splitbrain.harness.systems import get_unknown_bug_error, get_unknown_setting_error, is_setting
-from splitbrain.harness.systems.declared import get_ports
 from splitbrain.harness.terminal import make_printable
 from splitbrain.harness.worlds import ConfigurableWorld, SetupError
 from splitbrain.harness.worlds.catalogue import find_world_of_system, get_world_traits
@@ -185,7 +184,7 @@ def _check_ports(options: RunOptions) -> None:
         return
     if options.client is not None:
         return
-    if not (usual := get_ports(registry.create_system(name))):
+    if not (usual := tuple(registry.create_system(name).ports)):
         raise WrongOption(
             f"--{'ports' if ports else 'tls'}: the adapter of {name} cannot change how it connects: "
             "write a system file"

@@ -35,9 +35,7 @@ _ELEMENTS_MAX = 100
 
 def list_requirements(test: Test) -> list[Requirement]:
     """Return the workload's requirements, and the one that all workloads share."""
-    # A workload of an earlier release need not inherit from `Workload`.
-    method = getattr(test.workload, "list_requirements", None)
-    declared = [*method(test)] if callable(method) else []
+    declared = [*test.workload.list_requirements(test)]
     if any(isinstance(requirement, OperationsRecover) for requirement in declared):
         return declared
     return [OperationsRecover(may_be_sold_out=not declared), *(declared or [NothingDeclared()])]

@@ -85,17 +85,15 @@ from splitbrain.harness.store.run_directory import UNFINISHED
 from splitbrain.harness.systems import LEADER_SECONDS
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.declared import (
-    get_command_words,
     get_log_patterns,
-    get_packages,
     list_third_party_nodes,
 )
 from splitbrain.harness.systems.described.system import DescribedSystem
-from splitbrain.harness.systems.finding_rules import FindingRules, get_finding_rules
+from splitbrain.harness.systems.finding_rules import get_finding_rules
 from splitbrain.harness.systems.options import map_services
 from splitbrain.harness.systems.readiness import is_running_or_restarting
 from splitbrain.harness.systems.waiting import note_waiting, show_waiting
-from splitbrain.harness.test import OnlineChecker, Test, get_traits
+from splitbrain.harness.test import OnlineChecker, Test
 from splitbrain.harness.workers import cutoff
 from splitbrain.harness.workers.expectation import describe_phase
 from splitbrain.harness.workers.pace import RunPace
@@ -201,11 +199,12 @@ def configure_world(world: World, test: Test) -> None:
     if isinstance(world, WorldWithLazyFaultSetup):
         world.needed = test.nemesis.capabilities
     if isinstance(world, PackageInstallingWorld):
-        world.packages = get_packages(test.system)
+        world.packages = tuple(test.system.packages)
     if isinstance(world, WorldWithSystemOptions):
         world.system_options = test.options
     if isinstance(world, WorldWithNamedPaths):
-        options, words = test.options, get_command_words(test.system)
+        options = test.options
+        words = test.system.command_words if isinstance(test.system, DescribedSystem) else ()
         world.user_words = [*(options.agent or ()), *(options.extra or {}).values(), *words]
     if isinstance(world, WorldWithConstantSurroundings):
         world.has_short_homes = isinstance(test.system, DescribedSystem)
@@ -291,7 +290,7 @@ class _TestRunner:
                 await self._run_on_cluster(recorder)
         finally:
             recorder.close()
-        if self.test.has_load and not get_traits(self.test.workload).has_rare_functions:
+        if self.test.has_load and not self.test.workload.has_rare_functions:
             self.problems.report_operations_that_never_succeeded(
                 recorder.counts, self.errors, self._error_codes
             )
@@ -502,12 +501,7 @@ class _TestRunner:
             self._begin_sampling(cluster, recorder)
 
     def _begin_sampling(self, cluster: Cluster, recorder: Recorder) -> None:
-        rules = FindingRules()
-        try:
-            rules = get_finding_rules(self.test.system)
-        except ValueError as error:  # an older adapter may use these names for data of its own
-            message = f"The adapter's rules for findings were ignored. {error}."
-            self.problems.add("untested", message, code="finding-rules")
+        rules = get_finding_rules(self.test.system)
         if isinstance(cluster, SamplingCluster):
             self._sampler = Sampler(cluster, recorder.now, rules)
             if self.crowding is not None:

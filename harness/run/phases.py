@@ -37,7 +37,7 @@ from splitbrain.harness.systems import Replicated
 from splitbrain.harness.systems.declared import find_longest_recovery
 from splitbrain.harness.systems.lookups import LeaderLookupRecorder
 from splitbrain.harness.systems.support import client_program
-from splitbrain.harness.test import Environment, InteractiveNemesis, Script, Test, get_traits
+from splitbrain.harness.test import Environment, InteractiveNemesis, Script, Test
 from splitbrain.harness.worlds import (
     Cluster,
 )
@@ -467,7 +467,7 @@ class PhaseRunner:
     async def _observe_last_heal(self, clients: Generator) -> Generator | None:
         """Let a passive workload see whether the system converges in time, which another fault would hide."""
         healed_ns = self.injector.find_fault_free_time_ns()
-        if healed_ns is None or not get_traits(self.test.workload).is_passive:
+        if healed_ns is None or not self.test.workload.is_passive:
             return clients
         deadline = healed_ns + gen.nanoseconds(self.test.seconds_after_heal)
         if deadline <= self.driver.now():

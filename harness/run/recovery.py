@@ -39,7 +39,7 @@ from splitbrain.harness.systems import MayRejectReadinessProbes
 from splitbrain.harness.systems.declared import describe_recovery_duty, find_longest_recovery
 from splitbrain.harness.systems.described.system import DescribedSystem
 from splitbrain.harness.systems.readiness import is_running_or_restarting
-from splitbrain.harness.test import Test, get_traits
+from splitbrain.harness.test import Test
 from splitbrain.harness.workload_profile import get_profile
 from splitbrain.harness.worlds import Cluster
 
@@ -408,10 +408,10 @@ class RecoveryPhase:
         """Return when the phase may end at the earliest, and how long clients observe the settled system."""
         workload, script = self.test.workload, self.test.script
         earliest_ns = 0 if script is None else script.rejoined_ns if self.left_out else script.recovered_ns
-        if self.problems.has_kind("interrupted") or (self.left_out and get_traits(workload).needs_all_nodes):
+        if self.problems.has_kind("interrupted") or (self.left_out and workload.needs_all_nodes):
             return earliest_ns, 0
         observation_ns = 0 if self.test.resumption else gen.nanoseconds(self.test.seconds_after_heal)
-        if get_traits(workload).is_passive and fault_free_since_ns is not None:
+        if workload.is_passive and fault_free_since_ns is not None:
             # The workload has been observing the recovery since the last fault ended.
             return max(earliest_ns, fault_free_since_ns + observation_ns), 0
         return earliest_ns, observation_ns

@@ -19,7 +19,6 @@ from splitbrain.harness.generator import Operation
 from splitbrain.harness.run.assertions import enable_assertions
 from splitbrain.harness.systems import MayRejectReadinessProbes, Options, System, await_nodes
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.declared import get_ports
 from splitbrain.harness.systems.described import rehearsal, round_trip
 from splitbrain.harness.systems.described.system import DescribedSystem
 from splitbrain.harness.test import Environment, Package, Test
@@ -100,7 +99,7 @@ async def _await_client_ports(
 ) -> None:
     """Wait until every container listens on the system's port. Raises SetupError, which says where it
     does."""
-    for port in get_ports(system)[:1]:
+    for port in [*system.ports][:1]:
         waits = (cluster.await_port(node, port, timeout) for node in options.client_nodes)
         for why in filter(None, await asyncio.gather(*waits)):
             remedy = (

@@ -22,7 +22,6 @@ from splitbrain.harness.scripted.nemesis import PendingOperation
 from splitbrain.harness.scripted.requests import BlockingClient, copy_as_json, send_request
 from splitbrain.harness.scripted.session import RunEnded, Session
 from splitbrain.harness.systems import System, has_settled, try_fetch_leader
-from splitbrain.harness.systems.declared import get_ports
 from splitbrain.harness.systems.described.system import DescribedSystem
 from splitbrain.harness.systems.support.http import HttpClient, HttpResponse
 from splitbrain.harness.systems.unsettled import Unsettled, find_unsettled_node
@@ -345,7 +344,7 @@ class ScriptedCluster:
 
         async def probe_node(cluster: Cluster, node: str) -> str:
             async with asyncio.timeout(test.operation_timeout):
-                for port in get_ports(test.system)[:1]:
+                for port in [*test.system.ports][:1]:
                     (await cluster.connect(asyncio.Protocol, node, port))[0].abort()
                 probe = await Idle().open(test, cluster, node)
                 try:
@@ -431,7 +430,7 @@ class ScriptedCluster:
         """
         __tracebackhide__ = True
         system, node = self._session.test.system, self._find_host(node)
-        ports = [system.description.port] if isinstance(system, DescribedSystem) else get_ports(system)
+        ports = [system.description.port] if isinstance(system, DescribedSystem) else [*system.ports]
         usual = port or next(iter(ports), None)
         if usual is None:
             raise TypeError("request() needs a `port`, because the system names none")

@@ -43,12 +43,8 @@ from splitbrain.harness.store.failure_kinds import join_key
 from splitbrain.harness.store.spec import BaseSpec, Spec, generate_node_names
 from splitbrain.harness.systems import System
 from splitbrain.harness.systems.declared import (
-    get_search_space,
-    get_shrinking_operations,
-    get_topologies,
     list_maintenance_operations,
 )
-from splitbrain.harness.test import get_traits
 from splitbrain.harness.worlds.sim.coverage import LineCoverage, measure_coverage
 from splitbrain.nemesis.membership import can_transfer_leadership
 from splitbrain.nemesis.named_plans import EQUAL_NODES, ONE_VERSION, VIRTUAL_TIME, list_impossible_plans
@@ -176,8 +172,8 @@ class SweepPlan(BaseSpec, frozen=True, kw_only=True):
             can_transfer_leadership=can_transfer_leadership(system),
             excluded=list_impossible_plans(available),
             operations=list_maintenance_operations(system, options),
-            shrinking_operations=get_shrinking_operations(system),
-            moments=get_search_space(system).moments,
+            shrinking_operations=system.shrinking_operations,
+            moments=system.search_space.moments,
         )
         drawn = PlanSampler(space, Random(f"{record.seed}/plan")).draw()
         if drawn.plan.mixture or TURNS_MIN * max(drawn.intervals) > record.time_limit:
@@ -190,7 +186,7 @@ class SweepPlan(BaseSpec, frozen=True, kw_only=True):
         if not self.topologies:
             return record
         system, name = registry.create_system(self.system), workload_of(workload).name
-        modes = READ_MODES if get_topologies(system) else ("consistent", *get_search_space(system).reads)
+        modes = READ_MODES if system.topologies else ("consistent", *system.search_space.reads)
         candidates = draw_candidates(self.topologies, Random(f"{seed}/topology/{workload}"))
         for fields in (one for one in candidates if one["reads"] in modes):
             drawn = msgspec.structs.replace(record, **{field: fields[field] for field in self.drawn_fields})
@@ -204,7 +200,7 @@ class SweepPlan(BaseSpec, frozen=True, kw_only=True):
         random = Random(f"{seed}/knobs")
         system = registry.create_system(self.system)
         knobs = system.draw_random_settings(random)
-        rates = get_traits(workload_of(workload)).sweep_rates or get_search_space(system).rates or RATES
+        rates = [*workload_of(workload).sweep_rates] or system.search_space.rates or RATES
         fields = msgspec.structs.asdict(self) | {
             "seed": seed,
             "world": SIMULATED_WORLD,

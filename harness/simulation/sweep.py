@@ -37,7 +37,6 @@ from splitbrain.harness.simulation.seeds import run_seed as run_seed
 from splitbrain.harness.simulation.seeds import run_seed_with_history as run_seed_with_history
 from splitbrain.harness.store import Outcome
 from splitbrain.harness.store.failure_kinds import ALLOWED_SUFFIX, format_title
-from splitbrain.harness.test import get_traits
 from splitbrain.harness.workers import capacity
 from splitbrain.harness.workers.dask import DaskWorkerPool
 from splitbrain.harness.workers.local import LocalPool
@@ -223,7 +222,7 @@ def sweep(
 
 def get_sweep_weights(plan: SweepPlan) -> dict[str, float]:
     """Return each workload's relative share of a time budget. Raises ValueError if one is not positive."""
-    weights = {name: get_traits(find_workload(name)).sweep_weight for name in plan.workloads}
+    weights = {name: find_workload(name).sweep_weight for name in plan.workloads}
     for name, weight in weights.items():
         if not weight > 0:
             raise ValueError(f"the sweep_weight of {name} must be a number above 0, not {weight!r}")

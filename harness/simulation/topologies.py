@@ -10,7 +10,6 @@ import msgspec
 
 from splitbrain.harness import registry
 from splitbrain.harness.store.spec import generate_node_names
-from splitbrain.harness.systems.declared import get_search_space, get_topologies
 from splitbrain.harness.systems.search import SearchSpace
 
 DRAWABLE_FIELDS = ("datacenters", "nodes", "servers", "wan_latency", "reads")
@@ -37,10 +36,12 @@ WAN_LATENCIES_MS = (5.0, 20.0, 40.0)
 def list_topologies(system: str) -> list[Topology]:
     """Return the shapes that sweeps try, from the search space or the adapter's own `topologies`."""
     adapter = registry.create_system(system)
-    space, declared = get_search_space(adapter), get_topologies(adapter)
+    space, declared = adapter.search_space, adapter.topologies
     # A user's subclass of a built-in adapter may run another program, so it does not inherit the shapes.
     built_in = (base for base in type(adapter).__mro__ if base.__module__.startswith("splitbrain."))
-    if declared is None and not (":" in system and any(get_search_space(base) is space for base in built_in)):
+    if declared is None and not (
+        ":" in system and any(getattr(base, "search_space", None) is space for base in built_in)
+    ):
         sizes = () if space.nodes is SearchSpace().nodes else space.nodes
         declared = tuple(space.topologies or [(1, count, 0) for count in sizes])
     try:

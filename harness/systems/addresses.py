@@ -8,7 +8,6 @@ from typing import Protocol, runtime_checkable
 from splitbrain.harness.faults.kinds import get_fault_kind
 from splitbrain.harness.faults.plan import FaultPlan, NemesisError
 from splitbrain.harness.systems import Options, System
-from splitbrain.harness.systems.declared import get_search_space
 
 _UNDECLARED = "the adapter may give its address to others, since it has no `explain_fixed_address`"
 _FIXED_BY_PROJECT = "its Compose service is on a shared network, or has an `ipv4_address` or `ipv6_address`"
@@ -59,4 +58,4 @@ def check_plan_for_fixed_addresses(plan: FaultPlan, system: System, options: Opt
 
 def is_fault_named(system: System, options: Options, kind: str, node: str) -> bool:
     """Return whether the system's description says by name that the node survives this kind of fault."""
-    return kind in get_search_space(system).must_survive or kind in options.roles.survives.get(node, ())
+    return kind in system.search_space.must_survive or kind in options.roles.survives.get(node, ())

@@ -1,58 +1,23 @@
-"""Reads the attributes that `System` gained after its first release.
-
-An adapter that does not inherit from `System` may lack them, and an older one may use the same names for data
-of its own. A missing value, or one of another type, therefore gives the default.
-"""
+"""Answers questions about an adapter that need more than one of its attributes or abilities."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from difflib import get_close_matches
-from typing import Any, TypeVar
+from typing import TypeVar
 
 from splitbrain.harness.systems.abilities import HasThirdPartyNodes, Maintainable, RestrictsMaintenance
 from splitbrain.harness.systems.leadership import Leadership
 from splitbrain.harness.systems.log_patterns import LogPatterns
 from splitbrain.harness.systems.options import Options
 from splitbrain.harness.systems.promises import Promise
-from splitbrain.harness.systems.search import SearchSpace
 from splitbrain.harness.systems.system import System
 
 _Value = TypeVar("_Value")
-_LISTS = (list, tuple, set, frozenset, range)
-
-
-def get_ports(system: object) -> tuple[int, ...]:
-    return _get_items(system, "ports", int)
-
-
-def get_packages(system: object) -> tuple[str, ...]:
-    return _get_items(system, "packages", str)
-
-
-def get_command_words(system: object) -> tuple[str, ...]:
-    """Return the arguments and environment values that a system file gives its nodes."""
-    return _get_items(system, "command_words", str)
-
-
-def get_default_workloads(system: object) -> tuple[str, ...]:
-    return _get_items(system, "default_workloads", str)
-
-
-def get_default_nodes(system: object) -> int | None:
-    return _get(system, "default_nodes", int)
-
-
-def get_shrinking_operations(system: object) -> tuple[str, ...]:
-    return _get_items(system, "shrinking_operations", str)
 
 
 def can_work_without_messages(system: object) -> bool:
     return bool(_get(system, "works_without_messages", bool))
-
-
-def get_search_space(system: object) -> SearchSpace:
-    return _get(system, "search_space", SearchSpace) or SearchSpace()
 
 
 def get_log_patterns(system: object) -> LogPatterns | None:
@@ -61,21 +26,6 @@ def get_log_patterns(system: object) -> LogPatterns | None:
 
 def get_leadership(system: object) -> Leadership:
     return _get(system, "leadership", Leadership) or Leadership()
-
-
-def get_topologies(system: object) -> tuple[Any, ...] | None:
-    """Return the adapter's `topologies`, not yet validated, or None if it declares none."""
-    value = getattr(system, "topologies", None)
-    return (
-        tuple(value) if isinstance(value, _LISTS) and not any(isinstance(one, str) for one in value) else None
-    )
-
-
-def get_choices(system: object, setting: str) -> Collection[object]:
-    """Return the values that the adapter offers for a setting."""
-    choices = getattr(system, "choices", None)
-    values = choices.get(setting) if isinstance(choices, Mapping) else None
-    return values if isinstance(values, Collection) and not isinstance(values, str | bytes) else ()
 
 
 def list_maintenance_operations(system: object, options: Options) -> list[str]:
@@ -140,7 +90,7 @@ def describe_recovery_duty(
 def get_unknown_setting_error(system: System, setting: str) -> str | None:
     """Return an error message if the system does not accept the name in "name=value", and otherwise None."""
     name = setting.partition("=")[0]
-    if system.settings is None or name in system.settings or _get(system, "accepts_other_settings", bool):
+    if system.settings is None or name in system.settings or system.accepts_other_settings:
         return None
     known = (
         f"there are {', '.join(system.settings)}" if system.settings else "its adapter lists no `settings`"
@@ -163,9 +113,3 @@ def get_unknown_bug_error(system: System, bug: str) -> str | None:
 def _get(system: object, name: str, kind: type[_Value]) -> _Value | None:
     value = getattr(system, name, None)
     return value if isinstance(value, kind) else None
-
-
-def _get_items(system: object, name: str, kind: type) -> tuple[Any, ...]:
-    value: Any = getattr(system, name, None)
-    is_declared = isinstance(value, _LISTS) and all(isinstance(one, kind) for one in value)
-    return tuple(value if is_declared else getattr(System, name, ()))

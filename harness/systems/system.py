@@ -99,7 +99,7 @@ class System(Protocol):
 
         Override it if settings depend on each other.
         """
-        return self.search_space.draw_settings(random) if isinstance(self.search_space, SearchSpace) else {}
+        return self.search_space.draw_settings(random)
 
     def list_deliberate_bugs(self) -> Mapping[str, str]:
         """Return the deliberate bugs that can be enabled in the system, as a one-sentence description for

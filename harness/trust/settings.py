@@ -10,7 +10,6 @@ from random import Random
 import msgspec
 
 from splitbrain.harness.systems import System
-from splitbrain.harness.systems.declared import get_choices, get_search_space
 
 _NAME = re.compile(r"[A-Za-z][\w.-]{0,99}", re.ASCII)
 _WORD = re.compile(r"\w[\w-]{0,99}", re.ASCII)
@@ -32,8 +31,8 @@ def is_harmless_setting(system: System, name: str, value: str) -> bool:
     - Values that the adapter itself offers in `draw_random_settings`, `search_space` or `choices` are always
       allowed.
     """
-    drawn = get_search_space(system).settings
-    if value in get_choices(system, name) or any(
+    drawn = system.search_space.settings
+    if value in system.choices.get(name, ()) or any(
         name in (one.name, *one.aliases) and value in one.values for one in drawn
     ):
         return True

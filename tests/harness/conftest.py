@@ -15,10 +15,10 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.run.loop import Inspect, RunLoopResult, run
-from splitbrain.harness.systems import Options, System
+from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import KV
 from splitbrain.harness.systems.memory.adapter import Memory as MemorySystem
-from splitbrain.harness.test import Checker, Client, OnlineChecker, Test
+from splitbrain.harness.test import Checker, Client, OnlineChecker, Test, Workload
 from splitbrain.harness.worlds import Cluster
 from splitbrain.harness.worlds.memory import Memory as MemoryWorld
 from splitbrain.harness.worlds.memory import MemoryCluster
@@ -55,7 +55,7 @@ def reads_and_writes() -> Source:
 
 
 @dataclass
-class Registers:
+class Registers(Workload):
     """A workload made of parts that a test may replace."""
 
     source: Callable[[], Source] = reads_and_writes
@@ -73,14 +73,8 @@ class Registers:
     def generator(self, test: Test) -> Source:
         return self.source()
 
-    def long_fault_seconds(self, system: System, options: Options) -> float:
-        return 0.0
-
     def final_generator(self, test: Test) -> Source:
         return self.final()
-
-    def get_blocking_seconds(self, operation: Operation) -> float:
-        return 0.0
 
     def make_probe_operation(self) -> Operation:
         return Operation("read", key=0)

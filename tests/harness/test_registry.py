@@ -83,14 +83,7 @@ def test_ones_own_class_is_found_in_the_current_directory(own: str) -> None:
     ("name", "lacking"),
     [
         ("Forgetful", "get_max_recovery_seconds"),
-        (
-            "Structural",
-            "await_ready, datacenters_max, draw_random_settings, fetch_leader_node, fetch_running_version, "
-            "find_setup_problem, get_data_file_patterns, get_fault_duration_seconds, "
-            "get_max_recovery_seconds, has_finished_recovering, install, join_nodes_into_cluster, "
-            "list_deliberate_bugs, membership_bounds, open_key_value_client, read_member_statuses, "
-            "settings, start",
-        ),
+        ("Structural", "accepts_other_settings, await_ready, .*, start, topologies, works_without_messages"),
     ],
 )
 def test_a_system_that_has_forgotten_a_method_is_none(own: str, name: str, lacking: str) -> None:

@@ -15,10 +15,6 @@ def test_a_profile_is_inherited_only_with_the_name():
     assert get_profile(type("Texts", (Register,), {"name": "texts"})()) == WorkloadProfile()
 
 
-def test_other_data_under_the_name_is_ignored():
-    assert get_profile(type("Old", (Register,), {"profile": "staging"})()) is find_profile("register")
-
-
 def test_a_name_imports_no_class():
     assert find_profile("splitbrain.workloads.register:Register") == WorkloadProfile()
 

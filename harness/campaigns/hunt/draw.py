@@ -38,7 +38,7 @@ from splitbrain.harness.options import RunOptions, resolve
 from splitbrain.harness.run.capacity import UTILIZATION, compute_needed_seconds
 from splitbrain.harness.store.night import read_plan
 from splitbrain.harness.store.places import Route
-from splitbrain.harness.test import Test, Workload, get_traits
+from splitbrain.harness.test import Test, Workload
 from splitbrain.nemesis.sampler import TURNS_MIN, DrawnPlan, PlanSampler
 from splitbrain.nemesis.schedule import CONSTANT
 
@@ -170,7 +170,7 @@ class _TrialDraw:
     def draw_options(self, settings: Settings) -> dict[str, Any]:
         """Return values for `fill_in_options`: all of the trial's options but its workload and seed."""
         space, given, plan = self._space, self._given, self._plan
-        wants_skew = space.allows_constant_skew and not get_traits(self._workload).needs_true_clocks
+        wants_skew = space.allows_constant_skew and not self._workload.needs_true_clocks
         if self.drawn.names and wants_skew and not plan.moment:
             plan = self._plan = self._sampler.add_skew_by_chance(plan)
         # The default time limit has room for a plan that the user has timed.
@@ -241,12 +241,11 @@ class _TrialDraw:
     def _draw_workload(self) -> str:
         """Draw a workload. A long one is drawn less often, so that it gets only its share of the time."""
         known = {name: assembly.find_workload(name) for name in self._space.workloads}
-        traits = {name: get_traits(known[name]) for name in known}
         # The first of these needs outweighs the second, and that outweighs being untried.
         fits = {
             name: (
-                self._aim in traits[name].detects,
-                self._load != "backlog" or traits[name].writes_steadily,
+                self._aim in known[name].detects,
+                self._load != "backlog" or known[name].writes_steadily,
                 name not in self._experience.workloads,
             )
             for name in known
@@ -285,7 +284,7 @@ class _TrialDraw:
         )
         least = {"busy": (max(_CLIENTS_PER_NODE), max(_RATES)), "backlog": (max(_HIGH_FACTORS),) * 2}
         # To show a stale read, every node needs a reader and a writer, with requests in flight.
-        for_reads = 2 * ("stale read" in get_traits(workload).detects), self._aim == "stale read"
+        for_reads = 2 * ("stale read" in workload.detects), self._aim == "stale read"
         needs = high if self._is_high else usual, least.get(self._load, usual), for_reads
         clients, factor = map(max, *needs)
         rate = min(workload.rate * factor, max(_RATE_MAX, workload.rate))

@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from splitbrain.harness import assembly
 from splitbrain.harness.campaigns.hunt.columns import Column
 from splitbrain.harness.faults.plan import TAKEOVER, Links, PlannedFault
-from splitbrain.harness.test import Test, Workload, get_traits
+from splitbrain.harness.test import Test, Workload
 from splitbrain.harness.workload_profile import get_profile
 from splitbrain.nemesis.schedule import LEADER
 
@@ -26,7 +26,7 @@ WORKLOADS = 3
 def rank_workloads(names: Sequence[str]) -> list[str]:
     """Return the workloads for the cells, the best first. Those that detect a further anomaly go ahead."""
     ranked = sorted(names, key=_rank_workload)
-    anomalies = {name: tuple(get_traits(assembly.find_workload(name)).detects) or name for name in ranked}
+    anomalies = {name: tuple(assembly.find_workload(name).detects) or name for name in ranked}
     firsts = {anomalies[name]: name for name in reversed(ranked)}
     return sorted(ranked, key=lambda name: name not in firsts.values())
 
@@ -34,14 +34,13 @@ def rank_workloads(names: Sequence[str]) -> list[str]:
 def _rank_workload(name: str) -> tuple[bool, ...]:
     """Prefer an application's own operations, and then a quick workload that shows any lost write."""
     workload = assembly.find_workload(name)
-    traits = get_traits(workload)
     return (
         not get_profile(workload).drives_application,
         workload.time_limit > Workload.time_limit,
-        "lost write" not in traits.detects,
-        "stale read" not in traits.detects,
-        not traits.detects,
-        not traits.writes_steadily,
+        "lost write" not in workload.detects,
+        "stale read" not in workload.detects,
+        not workload.detects,
+        not workload.writes_steadily,
     )
 
 

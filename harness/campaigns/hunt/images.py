@@ -47,7 +47,6 @@ from splitbrain.harness.options import WrongOption
 from splitbrain.harness.store import FAILED
 from splitbrain.harness.store.night import EntryRecord, ImageStatistics, NightRecord
 from splitbrain.harness.store.places import Route
-from splitbrain.harness.test import get_traits
 from splitbrain.harness.worlds.capabilities import DISK_JOURNAL
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
@@ -226,7 +225,7 @@ class ImageShare:
         }
 
         def compute_rank(name: str) -> tuple[bool, bool, float, float]:
-            traits = get_traits(assembly.find_workload(name))
+            traits = assembly.find_workload(name)
             weight = math.sqrt(places.get(name, most)) * (4 if "lost write" in traits.detects else 1)
             if subject == MAINTENANCE.name and traits.removes_data:
                 weight *= 6 if traits.writes_steadily else 3

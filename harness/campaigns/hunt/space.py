@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from typing import Any, get_args
+from typing import Any
 
 from splitbrain import workloads
 from splitbrain.harness import assembly, registry
@@ -53,15 +53,13 @@ from splitbrain.harness.systems import (
 )
 from splitbrain.harness.systems.abilities import AddsRequiredSettings
 from splitbrain.harness.systems.declared import (
-    get_search_space,
-    get_shrinking_operations,
     list_maintenance_operations,
     list_third_party_nodes,
 )
 from splitbrain.harness.systems.described import is_system_file
 from splitbrain.harness.systems.options import map_services
 from splitbrain.harness.systems.search import SearchSpace
-from splitbrain.harness.test import Anomaly, Test, get_traits, list_ignored_traits
+from splitbrain.harness.test import Test
 from splitbrain.harness.worlds import World
 from splitbrain.harness.worlds.capabilities import DISK_JOURNAL
 from splitbrain.harness.worlds.catalogue import get_world_traits
@@ -292,7 +290,7 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
     )
     is_application, is_described = not test.options.roles.has_majority, is_system_file(given.system)
     kinds = {count: sorted(frozenset().union(*one.nemesis.asked)) for count, one in tests.items()}
-    left_out = {**test.nemesis.skipped, **left_out, **_list_ignored_attributes(system, promised)}
+    left_out = {**test.nemesis.skipped, **left_out}
     if "nemesis" not in given.given:
         added, reasons = _select_further_kinds(given, test, declared, promised[0])
         left_out |= reasons | _explain_missing_abilities(system, is_described=is_described)
@@ -328,7 +326,7 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
         nodes=[count for count in nodes if count in tests],
         settings=settings,
         operations=_list_operations(system),
-        shrinking_operations=get_shrinking_operations(system),
+        shrinking_operations=system.shrinking_operations,
         moments=declared.moments,
         events={} if is_set_up else declared.events,
         fault_seconds=system.get_fault_duration_seconds(test.options),
@@ -490,22 +488,9 @@ def build_placeholder_trials(fixed: Sequence[str]) -> list[EntryRecord]:
 
 def _get_hunt_weight(workload: str) -> float:
     """Return a workload's `hunt_weight`. Raises PlanError if it is not positive."""
-    if not (weight := get_traits(assembly.find_workload(workload)).hunt_weight) > 0:
+    if not (weight := assembly.find_workload(workload).hunt_weight) > 0:
         raise PlanError(f"`hunt_weight` of {workload} must be a number above 0, not {weight!r}")
     return weight
-
-
-def _list_ignored_attributes(system: System, workload_names: Sequence[str]) -> dict[str, str]:
-    """Return the reason for each attribute that has a declaration's name, but not its type."""
-    advice = {"detects": f"it must list some of {', '.join(map(repr, get_args(Anomaly)))}"}
-    ignored = {
-        f"`{trait}` of {name}": advice.get(trait, "it has another type than in `WorkloadTraits`")
-        for name in workload_names
-        for trait in list_ignored_traits(assembly.find_workload(name))
-    }
-    if (own := getattr(system, "search_space", None)) and not isinstance(own, SearchSpace):
-        ignored[f"`search_space` of {system.name}"] = f"it must be a SearchSpace, not {type(own).__name__}"
-    return ignored
 
 
 def _get_search_space(system: System) -> SearchSpace:
@@ -513,7 +498,7 @@ def _get_search_space(system: System) -> SearchSpace:
 
     Raises PlanError if the declaration is invalid.
     """
-    declared = get_search_space(system)
+    declared = system.search_space
     if mistake := next(filter(None, _iter_search_space_errors(system, declared)), None):
         raise PlanError(f"the search space of {system.name}: {mistake}")
     return declared

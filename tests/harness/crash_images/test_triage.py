@@ -24,7 +24,10 @@ KEY, SUM, USUAL = "warning:no key", "warning:bad sum", "warning:no peers"
 
 def examine(failing, signs_by_time, known=(), first=None, restart="", **fields):
     """Return the confirmed failures of the images 1 to 100. A list in `failing` has an image's runs."""
-    recording, signs = Recording(Path(), SimpleNamespace(nodes=["n1"]), 0, 100, **fields), Signs()
+    recording, signs = (
+        Recording(Path(), SimpleNamespace(nodes=["n1"], workload="set"), 0, 100, **fields),
+        Signs(),
+    )
     for time in range(1, 101):
         signs.add(Point("n1", time), frozenset({USUAL, *signs_by_time.get(time, ())}))
     runs = {

@@ -25,7 +25,6 @@ from splitbrain.harness.systems import Exemption, Promise, System
 from splitbrain.harness.systems.memory.adapter import Memory
 from splitbrain.harness.systems.proconsul.adapter import Proconsul
 from splitbrain.harness.systems.search import SearchSpace, Setting
-from splitbrain.harness.test import WorkloadTraits
 from splitbrain.nemesis import list_unsurvivable_fault_factories
 from splitbrain.nemesis.named_plans import NAMED_PLANS
 from splitbrain.nemesis.schedule import FaultTiming, schedule_faults
@@ -128,7 +127,9 @@ def test_consul_does_not_inherit_the_settings_of_proconsul():
 
 def test_faults_aim_at_the_line_that_an_operation_logs(declare):
     space = SearchSpace(moments={"vacuum": "vacuum begins"})
-    declare(search_space=space, operations=("vacuum", "backup"), operate=lambda *_: None)
+    declare(
+        search_space=space, operations=("vacuum", "backup"), perform_maintenance_operation=lambda *_: None
+    )
     explored = build_trial_space(OWN)
     drawn = draw_named(explored, "crash-at-action", 8)
     aimed = [trial for trial in drawn if moment_of(trial) == "log:vacuum begins"]
@@ -185,30 +186,15 @@ def test_the_users_timing_applies_to_every_drawn_fault(word):
 
 def test_a_users_workload_declares_what_it_detects(declare):
     declare()
-    own = sys.modules["own_store"].Own = type("Own", (Lock,), {"detects": ["lost write"]})
+    sys.modules["own_store"].Own = type("Own", (Lock,), {"detects": ["lost write"]})
     words = [*SIMULATED, "--workload=register,own_store:Own"]
     assert {one.workload for one in draw_named(build_trial_space(words), "durability", 4)} == {
         "own_store:Own"
     }
-    own.detects = ["lost writes"]
-    assert "must list some of 'lost write'" in build_trial_space(words).left_out["`detects` of own_store:Own"]
-
-
-def test_a_search_space_of_another_type_is_ignored_and_reported(declare):
-    declare(search_space={"fault": ["crash"]})
-    space = build_trial_space(OWN)
-    assert not space.settings and "must be a SearchSpace" in space.left_out["`search_space` of memory"]
 
 
 def test_a_simulated_hunt_gives_no_reason_that_concerns_pods():
     assert "terminate" not in build_trial_space([*SIMULATED, "--workload=set"]).left_out
-
-
-def test_a_workload_need_not_inherit_its_traits(declare):
-    declare()
-    members = {name: getattr(Lock, name) for name in dir(Lock) if not hasattr(WorkloadTraits, name)}
-    sys.modules["own_store"].Old = type("Old", (), members | {"detects": lambda self: True})
-    assert draw_named(build_trial_space([*SIMULATED, "--workload=own_store:Old"]), "durability", 1)
 
 
 def test_declared_rates_replace_the_usual_ones(declare):
@@ -414,7 +400,7 @@ def test_stalls_holds_and_swarms_are_drawn_only_where_the_world_allows():
 
 
 def test_no_fault_aims_at_the_leader_of_a_system_that_names_none(declare):
-    declare(leader=System.fetch_leader_node)
+    declare(fetch_leader_node=System.fetch_leader_node)
     space = build_trial_space([*OWN, "--workload=set"])
     drawn = " ".join(word for seed in range(60) for word in draw_trial(space, seed).command)
     assert "rolling" in drawn
@@ -480,7 +466,7 @@ def test_an_optional_setting_has_the_name_that_this_version_accepts(declare):
     declare(
         settings=None,
         search_space=SearchSpace(settings),
-        missing=lambda self, options: "unknown flag" if set(options.extra) - {"old"} else None,
+        find_setup_problem=lambda self, options: "unknown flag" if set(options.extra) - {"old"} else None,
     )
     space = build_trial_space(OWN)
     assert space.settings == {"old": ["1"]}
