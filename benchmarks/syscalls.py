@@ -27,9 +27,9 @@ from contextlib import AsyncExitStack, suppress
 from pathlib import Path
 
 from splitbrain.harness import registry
+from splitbrain.harness.faults.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
-from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.worlds.netns.cluster import Netns
 
 NODES = ("n1", "n2", "n3")

@@ -28,8 +28,8 @@ from splitbrain.checkers._common.absences import Absence, PromisedAbsences, list
 from splitbrain.checkers._common.outages import Outage, OutageFinder
 from splitbrain.checkers.service_account import ERROR, get_service_account
 from splitbrain.harness.history import History
-from splitbrain.harness.systems.availability import TARGETS, TESTED_ENTRIES, AvailabilityPromise
-from splitbrain.harness.systems.options import Options
+from splitbrain.harness.records.availability import TARGETS, TESTED_ENTRIES, AvailabilityPromise
+from splitbrain.harness.records.options import Options
 from splitbrain.harness.verdict import MISSED_DEADLINE, OUTAGE_PROVEN_AT, TESTED, UNTESTED, Evidence, Verdict
 
 PROOF_SECONDS = 3.0

@@ -19,7 +19,7 @@ from splitbrain.checkers import Checker
 from splitbrain.harness.history import History
 from splitbrain.harness.judge.exemptions import apply_terms
 from splitbrain.harness.judge.windows import Terms, get_required_reads
-from splitbrain.harness.systems import promises
+from splitbrain.harness.records import promises
 from splitbrain.harness.verdict import Verdict
 
 

@@ -25,6 +25,9 @@ from splitbrain.harness.faults.plan_files import is_plan_file, load_plan, locate
 from splitbrain.harness.faults.plan_rules import IMAGE_VARIANTS
 from splitbrain.harness.faults.plan_text import format_plan
 from splitbrain.harness.faults.survival import find_unknown_kind_error
+from splitbrain.harness.records.availability import AvailabilityPromise
+from splitbrain.harness.records.losable_nodes import find_unknown_entry_error
+from splitbrain.harness.records.options import Roles
 from splitbrain.harness.store import (
     ADAPTER,
     WORKLOAD,
@@ -36,11 +39,8 @@ from splitbrain.harness.store.spec import IDLE
 from splitbrain.harness.systems import declared
 from splitbrain.harness.systems.abilities import AddsRequiredSettings, StaysAvailable, SurvivesSomeFaults
 from splitbrain.harness.systems.addresses import check_plan_for_fixed_addresses
-from splitbrain.harness.systems.availability import AvailabilityPromise
 from splitbrain.harness.systems.declared import list_third_party_nodes
 from splitbrain.harness.systems.described import is_system_file
-from splitbrain.harness.systems.losable_nodes import find_unknown_entry_error
-from splitbrain.harness.systems.options import Roles
 from splitbrain.harness.workload_profile import get_profile
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
@@ -432,7 +432,7 @@ def _build_stub_adapter(record: TestRecord, workload: Workload) -> System:
     The stand-in reports the stored time bounds, and the stored promise for `workload`.
     """
     from splitbrain.harness import registry
-    from splitbrain.harness.store.recorded_system import RecordedReplicatedSystem, RecordedSystem
+    from splitbrain.harness.systems.recorded import RecordedReplicatedSystem, RecordedSystem
 
     said = record.said
     assert said is not None

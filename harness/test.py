@@ -21,7 +21,7 @@ from typing import (
     runtime_checkable,
 )
 
-from splitbrain.harness.faults.active import ActiveFaults
+from splitbrain.harness.active_faults import ActiveFaults
 from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.faults.plan import PlannedFault
 from splitbrain.harness.faults.plan_text import has_turns

@@ -47,9 +47,9 @@ Completions can have further fields:
     unverified   why the run could not verify the fault (`harness.run.injection`)
 
 An invocation may have a completion's value in place of a target. That is how a scenario repeats a fault
-exactly. A value that is impossible in this cluster (`harness.faults.values`) raises InjectionError.
+exactly. A value that is impossible in this cluster (`nemesis.values`) raises InjectionError.
 
-The `key` of a start and its stop is the fault's identity (`harness.faults.active`), and their events have it
+The `key` of a start and its stop is the fault's identity (`harness.active_faults`), and their events have it
 as `fault_id`. Operations of different faults may overlap. `harness.faults.kinds` has the typed form of each
 value.
 

@@ -24,13 +24,13 @@ from splitbrain.harness.faults.timeline import (
     is_fault_start,
     parse_fault_name,
 )
-from splitbrain.harness.faults.values import list_victims
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.test import Environment, Nemesis
 from splitbrain.harness.worlds.instants import await_idle
 from splitbrain.nemesis import moments, targets
 from splitbrain.nemesis.schedule import LEADER, NEXT_LEADER
 from splitbrain.nemesis.tracks import REPORTED_DELAY_SECONDS, split_start_delay
+from splitbrain.nemesis.values import list_victims
 
 FOLLOWER = "follower"
 

@@ -21,7 +21,7 @@ from random import Random
 from typing import Any
 
 from splitbrain.harness import generator as gen
-from splitbrain.harness.faults.active import Effect, TimedSkew
+from splitbrain.harness.active_faults import Effect, TimedSkew
 from splitbrain.harness.faults.kinds import FaultId
 from splitbrain.harness.faults.timeline import CHECK_OFFSETS
 from splitbrain.harness.generator import Operation, nanoseconds

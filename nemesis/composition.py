@@ -8,7 +8,6 @@ from typing import Any
 from msgspec import structs
 
 from splitbrain.harness import generator as gen
-from splitbrain.harness.faults import values
 from splitbrain.harness.faults.kinds import get_fault_kind
 from splitbrain.harness.faults.plan import Place
 from splitbrain.harness.generator import Operation
@@ -16,6 +15,7 @@ from splitbrain.harness.generator.core import get_own_key
 from splitbrain.harness.systems import ABILITIES
 from splitbrain.harness.test import Environment, Nemesis, Package
 from splitbrain.harness.worlds import CAPABILITIES, InjectionError
+from splitbrain.nemesis import values
 from splitbrain.nemesis.factory import Factory
 from splitbrain.nemesis.moments import repeat_at_moment
 from splitbrain.nemesis.option_tracks import schedule_packages

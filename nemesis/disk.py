@@ -7,7 +7,7 @@ from dataclasses import replace
 from random import Random
 from typing import Any
 
-from splitbrain.harness.faults.active import Effect
+from splitbrain.harness.active_faults import Effect
 from splitbrain.harness.faults.kinds import FaultId
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.test import Environment, Package

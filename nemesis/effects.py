@@ -1,4 +1,4 @@
-"""Changes the set of active faults, and applies the difference to the world (`harness.faults.active`).
+"""Changes the set of active faults, and applies the difference to the world (`harness.active_faults`).
 
 Every nemesis cuts and shapes links, pauses and restarts nodes, and sets clocks, disks and limits through this
 module. So no heal undoes another fault's work.
@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
 
-from splitbrain.harness.faults.active import Effect, combine_effects, pause_unless_ended
+from splitbrain.harness.active_faults import Effect, combine_effects, pause_unless_ended
 from splitbrain.harness.faults.kinds import FaultId
 from splitbrain.harness.faults.operations import parse_fault_name
 from splitbrain.harness.generator import Operation

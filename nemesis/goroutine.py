@@ -20,7 +20,6 @@ import msgspec
 from splitbrain.harness.durations import convert_to_seconds
 from splitbrain.harness.faults.kinds import GOROUTINE
 from splitbrain.harness.faults.places import note_places
-from splitbrain.harness.faults.values import HELD_FUNCTIONS_MAX, GoroutineFaultValue
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.test import Environment, Package
 from splitbrain.harness.worlds import InjectionError, make_unsupported_error
@@ -29,6 +28,7 @@ from splitbrain.harness.worlds.cluster import GoroutineHoldingCluster
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.factory import build_package_of_kind
 from splitbrain.nemesis.schedule import FaultTiming, UnknownTarget, schedule_faults
+from splitbrain.nemesis.values import HELD_FUNCTIONS_MAX, GoroutineFaultValue
 
 _HOLD_SECONDS = (0.005, 0.02, 0.02, 0.08, 0.08, 0.5)
 _ROUND_SECONDS, _DRAWN_MAX = 8.0, 128
@@ -38,7 +38,7 @@ _ROUND_SECONDS, _DRAWN_MAX = 8.0, 128
 class GoroutineNemesis:
     """The nemesis that holds goroutines. Each run needs its own instance.
 
-    The value of its start operation is a target, or a `harness.faults.values.GoroutineFaultValue`.
+    The value of its start operation is a target, or a `nemesis.values.GoroutineFaultValue`.
     """
 
     fs = frozenset({GOROUTINE.start_operation_name, GOROUTINE.stop_operation_name})

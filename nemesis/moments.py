@@ -25,10 +25,11 @@ from splitbrain.harness.faults.plan import Place, Trigger
 from splitbrain.harness.faults.plan_text import parse_place
 from splitbrain.harness.faults.survival import Survival
 from splitbrain.harness.generator import Operation
+from splitbrain.harness.records import node_files
 from splitbrain.harness.systems import Reconfigurable
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.test import Environment, Nemesis
-from splitbrain.harness.worlds import Cluster, InjectionError, SetupError, node_logs
+from splitbrain.harness.worlds import Cluster, InjectionError, SetupError
 from splitbrain.harness.worlds.instants import await_idle
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.membership import can_transfer_leadership
@@ -211,7 +212,7 @@ class LogFollower:
         for node, path in self._paths.items():
             if _get_file_size(path) == self._read[node]:
                 continue
-            self._read[node] = node_logs.find_resume_offset(path, self._read[node])
+            self._read[node] = node_files.find_resume_offset(path, self._read[node])
             new = _read_from_offset(path, self._read[node])
             self._read[node] += new.rfind(b"\n") + 1  # the last line may be incomplete
             if text.encode(errors="replace") in new:

@@ -19,16 +19,15 @@ from random import Random
 from typing import Any
 
 from splitbrain.harness.errors import describe_exception
-from splitbrain.harness.faults import values
 from splitbrain.harness.faults.kinds import FaultId
-from splitbrain.harness.faults.link_parameters import parse_link_parameters
 from splitbrain.harness.faults.timeline import SHAPED
 from splitbrain.harness.generator import Operation, nanoseconds
 from splitbrain.harness.test import Environment, Package
 from splitbrain.harness.worlds import InjectionError, Link, Shape
 from splitbrain.harness.worlds.cluster import ShapedPacketCountingCluster
-from splitbrain.nemesis import effects, targets
+from splitbrain.nemesis import effects, targets, values
 from splitbrain.nemesis.factory import build_package_of_kind
+from splitbrain.nemesis.link_parameters import parse_link_parameters
 from splitbrain.nemesis.messages import LinkMessageHolder
 from splitbrain.nemesis.schedule import (
     LEAD_IN,

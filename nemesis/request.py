@@ -23,9 +23,8 @@ from splitbrain.harness.faults.kinds import REQUEST
 from splitbrain.harness.faults.places import note_places
 from splitbrain.harness.faults.requests import ACTIONS, ALL_ACTIONS, ERROR, KILL_CALLER, RequestPlace
 from splitbrain.harness.faults.survival import Survival
-from splitbrain.harness.faults.values import RequestFaultValue
 from splitbrain.harness.generator import Operation
-from splitbrain.harness.systems.options import Roles
+from splitbrain.harness.records.options import Roles
 from splitbrain.harness.test import Environment, Package
 from splitbrain.harness.worlds import Link, make_unsupported_error
 from splitbrain.harness.worlds.capabilities import REQUEST_FAULTS
@@ -37,6 +36,7 @@ from splitbrain.nemesis.factory import build_package_of_kind
 from splitbrain.nemesis.planned import list_suggested_targets
 from splitbrain.nemesis.schedule import FaultTiming, UnknownTarget, schedule_faults
 from splitbrain.nemesis.unblocking import unblock_clients
+from splitbrain.nemesis.values import RequestFaultValue
 
 _TURN_SECONDS = 3.0
 """The default time from one fault to the next. No election has to fit in."""
@@ -87,7 +87,7 @@ class _Turns:
 class RequestNemesis:
     """The nemesis for faults on single requests. Each run needs its own instance.
 
-    The value of its start operation is a target, or a `harness.faults.values.RequestFaultValue`.
+    The value of its start operation is a target, or a `nemesis.values.RequestFaultValue`.
     """
 
     fs = frozenset({REQUEST.start_operation_name, REQUEST.stop_operation_name})

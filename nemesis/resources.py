@@ -16,12 +16,13 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-from splitbrain.harness.faults.active import Effect
+from splitbrain.harness.active_faults import Effect
 from splitbrain.harness.faults.kinds import FaultId
 from splitbrain.harness.faults.kinds.limits import PROCESSOR_SHARE, SPARE_MEMORY_MB
 from splitbrain.harness.generator import Operation
+from splitbrain.harness.records import node_files
 from splitbrain.harness.test import Environment, Package
-from splitbrain.harness.worlds import Cluster, ResourceLimits, SetupError, node_logs
+from splitbrain.harness.worlds import Cluster, ResourceLimits, SetupError
 from splitbrain.harness.worlds.node import accept_probe
 from splitbrain.nemesis import effects, targets
 from splitbrain.nemesis.effects import restart_nodes
@@ -109,7 +110,7 @@ def _has_logged_resource_shortage(log: Path, since: int) -> bool:
     """Return whether the log mentions running out of memory or file descriptors after the byte offset
     `since`."""
     with log.open("rb") as file:
-        file.seek(node_logs.find_resume_offset(log, since))
+        file.seek(node_files.find_resume_offset(log, since))
         return _SHORTAGE_MESSAGE.search(file.read()) is not None
 
 

@@ -30,7 +30,7 @@ from splitbrain.harness.faults.timeline import is_fault_start
 from splitbrain.harness.generator import Context, Generator, Operation, Step, nanoseconds
 from splitbrain.harness.generator.core import GeneratorWrapper
 from splitbrain.harness.history import NEMESIS, Op
-from splitbrain.harness.systems.options import Roles
+from splitbrain.harness.records.options import Roles
 
 LEADER = "leader"
 NEXT_LEADER = "next-leader"

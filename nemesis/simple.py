@@ -16,7 +16,7 @@ from contextlib import suppress
 from random import Random
 from typing import Any
 
-from splitbrain.harness.faults.active import Effect, pause_unless_ended
+from splitbrain.harness.active_faults import Effect, pause_unless_ended
 from splitbrain.harness.faults.kinds import FaultId, FaultKind, FaultRecord
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.systems.addresses import explain_fixed_addresses

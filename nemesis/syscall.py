@@ -33,11 +33,18 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness.errors import describe_exception
+from splitbrain.harness.faults.file_calls import (
+    ANY_FILE,
+    CAPABILITY_BY_CALL,
+    ERROR_ACTIONS,
+    Call,
+    FileCallCount,
+    SyscallFault,
+)
 from splitbrain.harness.faults.kinds import SYSCALL, SYSCALL_ERROR, FaultKind
 from splitbrain.harness.faults.places import note_places
-from splitbrain.harness.faults.values import SyscallFaultValue
 from splitbrain.harness.generator import Operation, nanoseconds
-from splitbrain.harness.systems.options import map_services
+from splitbrain.harness.records.options import map_services
 from splitbrain.harness.test import Environment, Package
 from splitbrain.harness.worlds import (
     Exit,
@@ -46,19 +53,12 @@ from splitbrain.harness.worlds import (
     SyscallFaultCluster,
     make_unsupported_error,
 )
-from splitbrain.harness.worlds.file_calls import (
-    ANY_FILE,
-    CAPABILITY_BY_CALL,
-    ERROR_ACTIONS,
-    Call,
-    FileCallCount,
-    SyscallFault,
-)
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.crash_point import BOOT_SECONDS
 from splitbrain.nemesis.effects import restart_nodes
 from splitbrain.nemesis.factory import build_package_of_kind
 from splitbrain.nemesis.schedule import FaultTiming, UnknownTarget, schedule_faults
+from splitbrain.nemesis.values import SyscallFaultValue
 
 RUNNING, RECOVERY, CATCH_UP = PHASES = ("running", "recovery", "catch-up")
 
@@ -81,7 +81,7 @@ class SyscallNemesis:
     """The nemesis that delays or fails a system call on a file, or kills the node at that call.
 
     The value of its start operation is [target, action, phase], such as ["leader", "kill", "running"]. It may
-    also be a `harness.faults.values.SyscallFaultValue`, which specifies every detail of the fault. Each run
+    also be a `nemesis.values.SyscallFaultValue`, which specifies every detail of the fault. Each run
     needs its own instance.
     """
 

@@ -123,6 +123,7 @@ if TYPE_CHECKING:
     from splitbrain.harness.faults.kinds.base import FaultKind
     from splitbrain.harness.generator import Operation, Source
     from splitbrain.harness.history import History, Op, VersionedValue
+    from splitbrain.harness.records.log_patterns import LogPatterns
     from splitbrain.harness.scripted.cluster import ScriptedCluster
     from splitbrain.harness.standalone import start_cluster
     from splitbrain.harness.systems import (
@@ -169,7 +170,6 @@ if TYPE_CHECKING:
         Watching,
     )
     from splitbrain.harness.systems.lifecycle import ManagingObjects
-    from splitbrain.harness.systems.log_patterns import LogPatterns
     from splitbrain.harness.systems.proconsul.adapter import Proconsul
     from splitbrain.harness.systems.publishing import Publishing
     from splitbrain.harness.systems.search import SearchSpace, Setting
@@ -214,7 +214,7 @@ else:
         "harness.systems.support.http": ("HttpClient",),
         "harness.systems.proconsul.adapter": ("Proconsul",),
         "harness.systems.lifecycle": ("ManagingObjects",),
-        "harness.systems.log_patterns": ("LogPatterns",),
+        "harness.records.log_patterns": ("LogPatterns",),
         "harness.systems.publishing": ("Publishing",),
         "harness.systems.search": ("SearchSpace", "Setting"),
         "harness.systems.support.streams": ("open_stream",),

@@ -54,11 +54,11 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
         *("harness.limits", "harness.terminal", "harness.errors"),
         *("harness.faults.timeline", "harness.faults.kinds", "harness.faults.operations"),
         "harness.faults.replayed",
-        *("harness.systems.availability", "harness.systems.losable_nodes", "harness.systems.options"),
+        *("harness.records.availability", "harness.records.losable_nodes", "harness.records.options"),
         "harness.judge.recovery",
     ),
     "checkers/unpromised.py": (  # the released entry points of the judge
-        *("checkers", "harness.history", "harness.verdict", "harness.judge", "harness.systems.promises"),
+        *("checkers", "harness.history", "harness.verdict", "harness.judge", "harness.records.promises"),
     ),
     "nemesis": ("nemesis", "harness"),
     "workloads": ("workloads", "checkers", "harness"),

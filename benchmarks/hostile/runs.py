@@ -15,10 +15,10 @@ from splitbrain import workloads
 from splitbrain.harness import registry
 from splitbrain.harness.campaigns.night import plan
 from splitbrain.harness.faults.kinds import KINDS
-from splitbrain.harness.faults.values import FAULTS
 from splitbrain.harness.options import list_option_names
 from splitbrain.harness.scenarios import formatting, scenario
 from splitbrain.nemesis import NemesisError
+from splitbrain.nemesis.values import FAULTS
 
 from .reader import NUMBERS, TESTS, Reader
 

@@ -21,7 +21,7 @@ import pathlib, sys
 from splitbrain.harness import registry
 from splitbrain.harness.scenarios.scenario import encode
 from splitbrain.harness.simulation.seeds import SweepPlan
-from splitbrain.harness.systems.options import Options
+from splitbrain.harness.records.options import Options
 
 directory, count = pathlib.Path(sys.argv[1]), int(sys.argv[2])
 promised = registry.create_system("proconsul").promises(Options(("n1", "n2", "n3", "n4", "n5"), 5))

@@ -19,9 +19,9 @@ from dataclasses import dataclass, replace
 
 from splitbrain.checkers.service_account import DECLINE, Period, ServiceAccount
 from splitbrain.harness.faults.timeline import LEADER_TARGETS, ClusterFaultState, Fault
-from splitbrain.harness.systems.availability import AvailabilityPromise
-from splitbrain.harness.systems.losable_nodes import list_covering_entries
-from splitbrain.harness.systems.options import Options
+from splitbrain.harness.records.availability import AvailabilityPromise
+from splitbrain.harness.records.losable_nodes import list_covering_entries
+from splitbrain.harness.records.options import Options
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,6 +1,6 @@
 """`splitbrain survey`: reproduces the known results of real systems, and writes a table of them.
 
-Each adapter lists its system's weaknesses and promises (`harness.systems.known`). A weakness is confirmed by
+Each adapter lists its system's weaknesses and promises (`harness.records.known`). A weakness is confirmed by
 the first run that shows it. A promise must hold in every run. Results accumulate in the store's survey.json,
 so a survey of some rows keeps the others.
 
@@ -30,9 +30,9 @@ from splitbrain.harness.cli._output import (
 from splitbrain.harness.cli.index import add_store_argument
 from splitbrain.harness.options import resolve, validate
 from splitbrain.harness.options.numbers import parse_count
+from splitbrain.harness.records.known import KnownResult
 from splitbrain.harness.store import Results, marking, ownership, read_test_record
 from splitbrain.harness.store.signatures import shows_known_result
-from splitbrain.harness.systems.known import KnownResult
 
 RUNS = 3
 FILE, TABLE = "survey.json", "survey.md"

@@ -34,6 +34,7 @@ from splitbrain.harness.crash_images.risk import (
     rank_place,
 )
 from splitbrain.harness.crash_images.stakes import Holdings
+from splitbrain.harness.faults.file_calls import classify_file
 from splitbrain.harness.faults.kinds import KILL, POWER
 from splitbrain.harness.faults.kinds.images import DamagedFile, DiskChange, LostChange
 from splitbrain.harness.faults.operations import list_fault_operations
@@ -41,8 +42,8 @@ from splitbrain.harness.faults.places import add_service, note_places
 from splitbrain.harness.faults.timeline import list_effective_faults
 from splitbrain.harness.file_patterns import classify_file
 from splitbrain.harness.history import OK, History
+from splitbrain.harness.records.options import map_services
 from splitbrain.harness.store.places import PLACES_MAX
-from splitbrain.harness.systems.options import map_services
 from splitbrain.harness.worlds.disk.cuts import Loss, PowerCut
 from splitbrain.harness.worlds.disk.journal import Kind, Record
 from splitbrain.harness.worlds.disk.writeback import Keep

@@ -27,12 +27,12 @@ from splitbrain.harness.log_errors.causes import find_bugs, find_cause
 from splitbrain.harness.log_errors.lines import convert_to_plain_text, read_raw_lines
 from splitbrain.harness.log_errors.severity import parse_level
 from splitbrain.harness.log_errors.traces import remove_variable_words
+from splitbrain.harness.records.log_patterns import LogPatterns
 from splitbrain.harness.run.loop import configure_world
 from splitbrain.harness.run.secret_sources import SecretCollector
 from splitbrain.harness.secrecy import Secrets, process
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.declared import get_log_patterns
-from splitbrain.harness.systems.log_patterns import LogPatterns
 from splitbrain.harness.test import Test
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.capabilities import FIXED_HOMES

@@ -11,7 +11,7 @@ Rules
    (`ClusterFaultState.vague`).
 4. Nothing is known after an operation that did not complete, or whose value has another form, as in a
    foreign history.
-5. A fault with a key lasts until a stop names it or its kind (`harness.faults.active`). One without a key
+5. A fault with a key lasts until a stop names it or its kind (`harness.active_faults`). One without a key
    lasts no longer than its effect: any operation that starts a node ends that node's kill.
 """
 

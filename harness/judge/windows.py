@@ -31,9 +31,9 @@ from splitbrain.harness.history import OK, History, Op
 from splitbrain.harness.judge.operations import is_change
 from splitbrain.harness.judge.outages import SURVIVES
 from splitbrain.harness.judge.weakening import Loss, Reads
+from splitbrain.harness.records.options import Roles
+from splitbrain.harness.records.promises import Exemption, Promise
 from splitbrain.harness.systems import Options, System
-from splitbrain.harness.systems.options import Roles
-from splitbrain.harness.systems.promises import Exemption, Promise
 
 UNLESS = "unless"
 

@@ -38,8 +38,8 @@ from splitbrain.harness.kept.needs import (
     list_labelled_faults,
     map_implied_labels,
 )
+from splitbrain.harness.records.options import Roles
 from splitbrain.harness.store.standings import Extent, Needs
-from splitbrain.harness.systems.options import Roles
 
 _FACTOR, _SLACK_SECONDS = 2, 1.0
 _STEPS_PER_SECOND = 10

@@ -31,9 +31,9 @@ from splitbrain.harness.faults.plan import PlannedFault
 from splitbrain.harness.faults.requests import ALL_ACTIONS, RequestPlace
 from splitbrain.harness.faults.timeline import Fault, find_kills_that_forced_elections, list_injected_faults
 from splitbrain.harness.history import History
+from splitbrain.harness.records.options import Roles
 from splitbrain.harness.store import Results
 from splitbrain.harness.store.failures import list_all_failures
-from splitbrain.harness.systems.options import Roles
 
 _LABEL = re.compile(r"([^:@]*)(?::([^@]*))?(?:@(.*))?", re.DOTALL)
 _TRAP_ACTIONS = ("hold", "kill", "hold-kill", *ALL_ACTIONS)

@@ -22,7 +22,7 @@ SOURCES = (
         "harness/faults/operations.py",
         "harness/faults/kinds",
     ),
-    *("harness/systems/availability.py", "harness/systems/losable_nodes.py", "harness/systems/options.py"),
+    *("harness/records/availability.py", "harness/records/losable_nodes.py", "harness/records/options.py"),
     *("harness/limits.py", "harness/terminal.py", "harness/errors.py"),
 )
 """The files and directories that a kernel may depend on."""

@@ -18,11 +18,11 @@ from splitbrain.harness.faults.timeline import (
     list_injected_faults,
 )
 from splitbrain.harness.history import History
+from splitbrain.harness.records.log_patterns import LogPatterns
 from splitbrain.harness.registry import list_log_patterns
 from splitbrain.harness.report.fault_spans import list_kills_at_calls
 from splitbrain.harness.report.logs import Log
 from splitbrain.harness.store.protocol_trace import ProtocolEvent
-from splitbrain.harness.systems.log_patterns import LogPatterns
 
 _TERM_EVENTS = ("role", "vote", "leader")
 """The kinds of log event that include a Raft term."""

@@ -22,6 +22,7 @@ from splitbrain.checkers.script import reveal_requests
 from splitbrain.harness.faults.timeline import SCRIPT, SCRIPT_CALL
 from splitbrain.harness.history import BrokenHistory, History
 from splitbrain.harness.history.op import InvalidEventLine, decode_lines
+from splitbrain.harness.records import node_files
 from splitbrain.harness.secrecy import Secrets
 from splitbrain.harness.store import (
     ADAPTER,
@@ -48,7 +49,6 @@ from splitbrain.harness.store.run_directory import explain_absent_history
 from splitbrain.harness.store.setup_record import SetupRecord
 from splitbrain.harness.store.upgrade.failure_names import list_matching_keys
 from splitbrain.harness.store.upgrade.runs import add_error_codes, add_excuses
-from splitbrain.harness.worlds import node_logs
 
 _Record = TypeVar("_Record")
 _TEXT_MAX = 100_000
@@ -188,7 +188,7 @@ def load(directory: Path) -> StoredRun:
             warnings.append(
                 f"{path.relative_to(directory)} is not shown: it links to a file outside the run."
             )
-    warnings += [f"{line[0].upper()}{line[1:]}." for line in node_logs.describe_shortened_logs(directory)]
+    warnings += [f"{line[0].upper()}{line[1:]}." for line in node_files.describe_shortened_logs(directory)]
     logs.sort(key=lambda item: (order.get(item[0], len(order)), _natural_sort_key(item[0])))
     steps = _read_protocol_trace(files, warnings)
     revealed = _reveal_script_requests(test, history, results)

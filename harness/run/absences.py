@@ -35,10 +35,10 @@ from splitbrain.harness.faults.plan import PlannedFault
 from splitbrain.harness.faults.survival import Survival
 from splitbrain.harness.generator import Generator, Operation
 from splitbrain.harness.history import History
+from splitbrain.harness.records.availability import DATACENTER, LEADER, ONE
+from splitbrain.harness.records.losable_nodes import count_losable, is_target, iter_voting_groups
 from splitbrain.harness.run.driver import PhaseDriver
 from splitbrain.harness.run.starvation import compute_conclusive_seconds
-from splitbrain.harness.systems.availability import DATACENTER, LEADER, ONE
-from splitbrain.harness.systems.losable_nodes import count_losable, is_target, iter_voting_groups
 from splitbrain.harness.test import Test
 
 FAULTS_MAX = 12

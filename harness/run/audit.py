@@ -23,7 +23,7 @@ from itertools import permutations
 from random import Random
 from typing import Any
 
-from splitbrain.harness.faults.active import ActiveFaults
+from splitbrain.harness.active_faults import ActiveFaults
 from splitbrain.harness.faults.kinds import (
     KINDS,
     ClockRecord,

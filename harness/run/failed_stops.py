@@ -19,8 +19,8 @@ from msgspec.structs import replace
 from splitbrain.harness.log_errors.causes import find_cause, name_plain_cause
 from splitbrain.harness.log_errors.lines import read_raw_lines
 from splitbrain.harness.log_errors.record import LoggedError
+from splitbrain.harness.records.log_patterns import LogPatterns
 from splitbrain.harness.run.logged_errors import FailedStop, open_log
-from splitbrain.harness.systems.log_patterns import LogPatterns
 from splitbrain.harness.worlds import Cluster, Exit
 from splitbrain.harness.worlds.signals import LinuxSignal
 

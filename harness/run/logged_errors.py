@@ -24,11 +24,11 @@ from splitbrain.harness.log_errors.formats import GO_RUNTIME
 from splitbrain.harness.log_errors.lines import LogLine, read_raw_lines
 from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.log_errors.traces import Trace, build_record, find_traces
+from splitbrain.harness.records.log_patterns import LogPatterns
 from splitbrain.harness.run.problems import Problems
 from splitbrain.harness.secrecy import Secrets
 from splitbrain.harness.secrecy.process import keep_out_of_names
 from splitbrain.harness.store.upgrade.crash_names import name_trace_as_before
-from splitbrain.harness.systems.log_patterns import LogPatterns
 from splitbrain.harness.worlds import Cluster
 
 _NAMES_MAX = 20

@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.harness import limits, registry, trust
-from splitbrain.harness.faults import values as fault_values
 from splitbrain.harness.faults.kinds import KINDS, STARTUP_KINDS, get_fault_kind
 from splitbrain.harness.faults.plan_text import list_own_kinds
 from splitbrain.harness.faults.timeline import is_fault_operation, is_fault_start, parse_fault_name
@@ -31,6 +30,7 @@ from splitbrain.harness.store.spec import PLACEMENT_FIELDS, PROJECT_FIELDS
 from splitbrain.harness.systems import Maintainable
 from splitbrain.harness.systems.described import is_system_file
 from splitbrain.harness.worlds.catalogue import get_world_traits
+from splitbrain.nemesis import values as fault_values
 
 _PLACE = re.compile(r"(\S+)>(\S+) (?:datagram|stream)|(\S+) sync")
 """The syntax of a departure's place. See `harness.worlds.sim.departures`."""

@@ -34,6 +34,7 @@ from splitbrain.harness import store
 from splitbrain.harness.faults.plan import FaultPlan, NemesisError
 from splitbrain.harness.faults.plan_text import parse_plan
 from splitbrain.harness.log_errors.record import LoggedError
+from splitbrain.harness.records.known import KnownResult
 from splitbrain.harness.secrecy import Secrets
 from splitbrain.harness.store import Outcome, StoreError, file_locks, formats, paths, redaction
 from splitbrain.harness.store.checklist import Cell, ChecklistRecord
@@ -43,7 +44,6 @@ from splitbrain.harness.store.ownership import is_night
 from splitbrain.harness.store.records import FailureRecord
 from splitbrain.harness.store.repeats import FaultSet
 from splitbrain.harness.store.standings import KeptRecord, Standing, count_outcome, is_open
-from splitbrain.harness.systems.known import KnownResult
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
 FOLDER = "nights"

@@ -9,12 +9,12 @@ from typing import Literal
 import msgspec
 
 from splitbrain.harness.log_errors.record import LoggedError
+from splitbrain.harness.records.options import Options, Roles
 from splitbrain.harness.store import formats
 from splitbrain.harness.store.exits import ExitRecord
 from splitbrain.harness.store.spec import Spec
 from splitbrain.harness.store.standings import Standing, count_outcome, is_open
 from splitbrain.harness.systems import MembershipBounds, Promise
-from splitbrain.harness.systems.options import Options, Roles
 from splitbrain.harness.verdict import Excuse, Verdict
 
 Outcome = Literal[
@@ -55,7 +55,7 @@ class FaultChartStyleRecord(msgspec.Struct, kw_only=True):
 class AdapterAndWorldPropertiesRecord(msgspec.Struct, kw_only=True):
     """The properties of the adapter and the world that affect a run's verdict, as stored in test.json.
 
-    They allow a stored run to be checked without importing its adapter (see `harness.store.recorded_system`).
+    They allow a stored run to be checked without importing its adapter (see `harness.systems.recorded`).
     """
 
     promise: Promise | None

@@ -17,6 +17,7 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
+from splitbrain.harness.records.known import KnownResult
 from splitbrain.harness.store import FAILED, KEPT, ProblemRecord, Results
 from splitbrain.harness.store.anomalies import list_deciding_verdicts
 from splitbrain.harness.store.failure_kinds import ALLOWED_SUFFIX as ALLOWED_SUFFIX
@@ -43,7 +44,6 @@ from splitbrain.harness.store.upgrade.failure_names import (
     list_matching_keys,
     map_symptom_names,
 )
-from splitbrain.harness.systems.known import KnownResult
 from splitbrain.harness.verdict import LIVENESS_EXCUSES, Verdict
 
 LACKS_EVIDENCE_LABEL = "unknown: evidence"

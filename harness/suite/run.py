@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from splitbrain.harness import store
 from splitbrain.harness.faults.timeline import SCRIPT
 from splitbrain.harness.options import read_options, resolve
+from splitbrain.harness.records import node_files
 from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.store.chosen_load import adopt_chosen_load
 from splitbrain.harness.store.commands import format_short_command
@@ -27,7 +28,6 @@ from splitbrain.harness.suite import BRIEF, DIRECTORY
 from splitbrain.harness.suite.gate import describe_standings, read_gate_or_exit
 from splitbrain.harness.suite.starts import record_start, skip_if_start_has_failed
 from splitbrain.harness.terminal import make_lines_printable, make_printable
-from splitbrain.harness.worlds import node_logs
 
 if TYPE_CHECKING:
     from splitbrain.harness.campaigns.night.gate import Gate
@@ -185,7 +185,7 @@ def record_outcome(
     from splitbrain.harness.report.responses import format_response_lines
 
     totals = f"{results.operations:>7,} ops in {results.seconds:5.1f} s  {_find_report_path(directory)}"
-    cuts = node_logs.describe_shortened_logs(directory)
+    cuts = node_files.describe_shortened_logs(directory)
     speed = record.speed if (record := _read_record(directory)) else 1
     account = overview.read_terminal_lines(directory, results)
     lines = [

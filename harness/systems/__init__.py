@@ -6,6 +6,9 @@ gains further faults and checks by also having the methods of `Reconfigurable`, 
 `Replicated`.
 """
 
+from splitbrain.harness.records.availability import AvailabilityPromise
+from splitbrain.harness.records.options import Options, Reads, is_setting
+from splitbrain.harness.records.promises import Exemption, MembershipBounds, Promise
 from splitbrain.harness.systems.abilities import (
     ABILITIES,
     Maintainable,
@@ -16,14 +19,11 @@ from splitbrain.harness.systems.abilities import (
     StaysAvailable,
     SurvivesSomeFaults,
 )
-from splitbrain.harness.systems.availability import AvailabilityPromise
 from splitbrain.harness.systems.clients import KV, Indeterminate, Refused, Transactional, Watching
 from splitbrain.harness.systems.declared import (
     get_unknown_bug_error,
     get_unknown_setting_error,
 )
-from splitbrain.harness.systems.options import Options, Reads, is_setting
-from splitbrain.harness.systems.promises import Exemption, MembershipBounds, Promise
 from splitbrain.harness.systems.readiness import await_nodes, format_log_tail
 from splitbrain.harness.systems.system import LEADER_SECONDS, System, has_settled, try_fetch_leader
 from splitbrain.harness.systems.unsettled import Unsettled

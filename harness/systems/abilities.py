@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from typing import TYPE_CHECKING, Protocol, runtime_checkable
 
-from splitbrain.harness.systems.availability import AvailabilityPromise
-from splitbrain.harness.systems.options import Options
+from splitbrain.harness.records.availability import AvailabilityPromise
+from splitbrain.harness.records.options import Options
 from splitbrain.harness.worlds import Cluster
 
 if TYPE_CHECKING:  # clients import this module on hosts that have only the standard library

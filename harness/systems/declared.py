@@ -6,11 +6,11 @@ from collections.abc import Mapping
 from difflib import get_close_matches
 from typing import TypeVar
 
+from splitbrain.harness.records.log_patterns import LogPatterns
+from splitbrain.harness.records.options import Options
+from splitbrain.harness.records.promises import Promise
 from splitbrain.harness.systems.abilities import HasThirdPartyNodes, Maintainable, RestrictsMaintenance
 from splitbrain.harness.systems.leadership import Leadership
-from splitbrain.harness.systems.log_patterns import LogPatterns
-from splitbrain.harness.systems.options import Options
-from splitbrain.harness.systems.promises import Promise
 from splitbrain.harness.systems.system import System
 
 _Value = TypeVar("_Value")

@@ -9,11 +9,11 @@ from random import Random
 from types import MappingProxyType
 from typing import Protocol
 
+from splitbrain.harness.records.log_patterns import LogPatterns
+from splitbrain.harness.records.options import Options
+from splitbrain.harness.records.promises import MembershipBounds, Promise
 from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
 from splitbrain.harness.systems.leadership import Leadership
-from splitbrain.harness.systems.log_patterns import LogPatterns
-from splitbrain.harness.systems.options import Options
-from splitbrain.harness.systems.promises import MembershipBounds, Promise
 from splitbrain.harness.systems.readiness import await_nodes
 from splitbrain.harness.systems.search import SearchSpace
 from splitbrain.harness.systems.unsettled import Unsettled

@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, Protocol, runtime_checkable
 
+from splitbrain.harness.faults.file_calls import FileCallCount, SyscallFault
 from splitbrain.harness.worlds.errors import SetupError
-from splitbrain.harness.worlds.file_calls import FileCallCount, SyscallFault
 from splitbrain.harness.worlds.resources import ResourceLimits
 from splitbrain.harness.worlds.shapes import Shape
 from splitbrain.harness.worlds.skew import Skew

@@ -16,9 +16,9 @@ from splitbrain.harness.judge.doubts import CLOCK_SKEW
 from splitbrain.harness.judge.exemptions import apply_terms
 from splitbrain.harness.judge.judgement import judge_run
 from splitbrain.harness.judge.windows import Terms
+from splitbrain.harness.records.options import Roles
 from splitbrain.harness.run.checking import check_history_and_decide_outcome
 from splitbrain.harness.store import ProblemRecord
-from splitbrain.harness.systems.options import Roles
 from splitbrain.harness.verdict import UNTESTED, Evidence, Verdict
 
 BOUND, END = 5, 36

@@ -7,7 +7,7 @@ from splitbrain.checkers.evidence.requirement import ObservedRun
 from splitbrain.checkers.invariant import EffectsAreSeen, FinalChecks
 from splitbrain.harness.judge.exemptions import apply_terms
 from splitbrain.harness.judge.windows import Terms
-from splitbrain.harness.systems.options import Roles
+from splitbrain.harness.records.options import Roles
 
 NODES = ("api", "db")
 KILL = [(f, None, {"nodes": ["db"]}, "info", {"nodes": ["db"]}) for f in ("start-kill", "stop-kill")]

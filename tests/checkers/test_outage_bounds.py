@@ -5,14 +5,14 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.outage_bounds import BoundedOutages
 from splitbrain.harness.history import History
-from splitbrain.harness.systems import AvailabilityPromise, Options
-from splitbrain.harness.systems.availability import (
+from splitbrain.harness.records.availability import (
     NO_ERRORS_FOR,
     RESPONDS_WITHIN,
     TESTED_ENTRIES,
     OutageBound,
 )
-from splitbrain.harness.systems.options import Roles
+from splitbrain.harness.records.options import Roles
+from splitbrain.harness.systems import AvailabilityPromise, Options
 from splitbrain.harness.verdict import UNTESTED
 from tests.support.absences import TIMEOUT, build_history, down, lose
 

@@ -7,8 +7,8 @@ import pytest
 from splitbrain.checkers.faults import FaultEffectiveness
 from splitbrain.checkers.majority_service import MajorityService
 from splitbrain.checkers.promised_service import PromisedService
+from splitbrain.harness.records.options import Roles
 from splitbrain.harness.systems import AvailabilityPromise, Options
-from splitbrain.harness.systems.options import Roles
 from tests.support.absences import NODES, TIMEOUT, build_history, down, lose
 
 KILL = lose("kill", "n1", 5, 25)

@@ -10,7 +10,6 @@ from splitbrain.harness.campaigns.shrinking.script_extraction import extract_fau
 from splitbrain.harness.campaigns.shrinking.script_runs import run_script
 from splitbrain.harness.faults.places import read_notes
 from splitbrain.harness.faults.timeline import list_effective_faults
-from splitbrain.harness.faults.values import validate_fault_value
 from splitbrain.harness.history import History
 from splitbrain.harness.scenarios.fault_script import FaultScript
 from splitbrain.harness.scenarios.scenario import Scenario
@@ -19,6 +18,7 @@ from splitbrain.harness.worlds.goroutines.program import UnsupportedProgram, par
 from splitbrain.harness.worlds.netns.cluster import Netns
 from splitbrain.harness.worlds.sim import Sim
 from splitbrain.nemesis import FaultTiming, NemesisError, build_package
+from splitbrain.nemesis.values import validate_fault_value
 from tests.support.commands import get_only_run, require_programs, run_test
 from tests.support.privileges import require_real_processes
 

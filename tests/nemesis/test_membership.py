@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from splitbrain.harness.faults.active import ActiveFaults
+from splitbrain.harness.active_faults import ActiveFaults
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.systems import Options
 from splitbrain.harness.worlds import InjectionError

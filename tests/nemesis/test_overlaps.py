@@ -8,13 +8,13 @@ import pytest
 from splitbrain import Exemption, History, Op, Operation, Options, Verdict
 from splitbrain.checkers.unpromised import FaultExemptionWrapper
 from splitbrain.harness.assembly import probe_world_capabilities
+from splitbrain.harness.faults.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.faults.timeline import list_cluster_fault_states, list_effective_faults
 from splitbrain.harness.run.injection import FaultInjector
 from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds import InjectionError
 from splitbrain.harness.worlds.conformance import ProbeClient
 from splitbrain.harness.worlds.conformance.suite import ALL_LINKS, NODES, PATIENCE_SECONDS
-from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.worlds.netns.cluster import Netns
 from splitbrain.harness.worlds.ssh.cluster import Ssh
 from splitbrain.nemesis import FaultTiming, build_package

@@ -14,7 +14,6 @@ import pytest
 
 from splitbrain import nemesis
 from splitbrain.harness import generator as gen
-from splitbrain.harness.faults import values
 from splitbrain.harness.faults.timeline import CHECK_OFFSETS
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.generator.simulate import filter_invocations, simulate_successes
@@ -23,7 +22,7 @@ from splitbrain.harness.systems.memory.adapter import Memory as MemorySystem
 from splitbrain.harness.test import Environment, Package
 from splitbrain.harness.worlds import Cluster, InjectionError, Link, Shape, Skew
 from splitbrain.harness.worlds.netns.cluster import Netns
-from splitbrain.nemesis import NemesisError, targets
+from splitbrain.nemesis import NemesisError, targets, values
 from splitbrain.nemesis.network import KINDS
 from splitbrain.nemesis.partition import TARGETS as PARTITION_TARGETS
 from splitbrain.nemesis.targets import PROCESS_TARGETS

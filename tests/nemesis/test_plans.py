@@ -14,7 +14,6 @@ from splitbrain.harness.campaigns.shrinking.script_injection import build_script
 from splitbrain.harness.campaigns.shrinking.shrink import shrink
 from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.faults.timeline import PLANNED_FAULT, list_injected_faults
-from splitbrain.harness.faults.values import list_victims
 from splitbrain.harness.history import History
 from splitbrain.harness.run.loop import run_synchronously
 from splitbrain.harness.run.progress import PhaseRecorder
@@ -23,6 +22,7 @@ from splitbrain.harness.scenarios.scenario import Fault, Scenario, simulate, sim
 from splitbrain.harness.scenarios.script import Invocation
 from splitbrain.harness.store.spec import Spec, generate_node_names
 from splitbrain.harness.worlds.sim import Sim
+from splitbrain.nemesis.values import list_victims
 
 EXAMPLE = str(Path(__file__).parents[2] / "docs/examples/plans/successor.toml")
 PLANS = Path(__file__).with_name("plans")

@@ -6,12 +6,12 @@ from unittest.mock import Mock
 import pytest
 
 from splitbrain.harness.faults.kinds import RequestRecord
-from splitbrain.harness.faults.values import validate_fault_value
-from splitbrain.harness.systems.options import Roles
+from splitbrain.harness.records.options import Roles
 from splitbrain.harness.worlds.capabilities import CAPABILITIES
 from splitbrain.harness.worlds.sim import Sim
 from splitbrain.nemesis import FaultTiming, NemesisError, build_package
 from splitbrain.nemesis.request import RequestNemesis, build_request_package
+from splitbrain.nemesis.values import validate_fault_value
 
 
 @pytest.mark.parametrize(

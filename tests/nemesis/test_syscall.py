@@ -6,22 +6,22 @@ from random import Random
 
 import pytest
 
+from splitbrain.harness.faults.file_calls import STARTUP_SECONDS, SYSCALL_CAPABILITIES, FileCallCount
 from splitbrain.harness.faults.kinds import SYSCALL, decode_record, get_fault_kind
 from splitbrain.harness.faults.places import read_notes
-from splitbrain.harness.faults.values import validate_fault_value
 from splitbrain.harness.generator import Operation
+from splitbrain.harness.records.options import Roles
 from splitbrain.harness.run.audit import FaultVerifier
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.memory.adapter import Memory
-from splitbrain.harness.systems.options import Roles
 from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds import InjectionError
 from splitbrain.harness.worlds.conformance import ProbeClient
 from splitbrain.harness.worlds.conformance.suite import PATIENCE_SECONDS
-from splitbrain.harness.worlds.file_calls import STARTUP_SECONDS, SYSCALL_CAPABILITIES, FileCallCount
 from splitbrain.harness.worlds.netns.cluster import Netns
 from splitbrain.nemesis import FaultTiming, NemesisError, build_package
 from splitbrain.nemesis.syscall import SyscallNemesis, build_syscall_package
+from splitbrain.nemesis.values import validate_fault_value
 from tests.nemesis.probe_system import ProbeSystem, append_until_killed
 from tests.support.privileges import require_syscall_faults
 

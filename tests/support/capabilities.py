@@ -119,8 +119,8 @@ def _watch_children(start_process):
 
 
 def _name_lists(uses):
+    from splitbrain.harness.faults.file_calls import SYSCALL_CAPABILITIES
     from splitbrain.harness.worlds.capabilities import GOROUTINE_HOLD
-    from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES
     from splitbrain.harness.worlds.real.cluster import CLOCK_CAPABILITIES
 
     if NAMESPACES in uses:

@@ -10,6 +10,7 @@ from typing import Any
 
 from splitbrain import nemesis
 from splitbrain.harness import generator as gen
+from splitbrain.harness.faults.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.faults.plan import PlannedFault
 from splitbrain.harness.faults.plan_text import parse_place
 from splitbrain.harness.faults.timeline import parse_fault_name
@@ -19,7 +20,6 @@ from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.memory.adapter import Memory as MemorySystem
 from splitbrain.harness.test import Environment, Package
 from splitbrain.harness.worlds import CAPABILITIES, Link, Shape
-from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.worlds.memory import MemoryCluster
 from splitbrain.nemesis import moments
 from splitbrain.nemesis.aiming import AimedFault, RecentEvents

@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from splitbrain.harness.options import RunOptions, resolve
+from splitbrain.harness.records.options import map_services
 from splitbrain.harness.systems.described.launcher import find_direct_dependencies
-from splitbrain.harness.systems.options import map_services
 from splitbrain.harness.test import Test
 
 

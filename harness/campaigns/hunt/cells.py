@@ -41,13 +41,13 @@ from splitbrain.harness.campaigns.night.plan import PlanError, Trial, build_entr
 from splitbrain.harness.faults.kinds import KILL, get_fault_kind
 from splitbrain.harness.faults.plan import FaultOption, FaultPlan, Links, NemesisError, PlannedFault, Trigger
 from splitbrain.harness.options import WrongOption, resolve
+from splitbrain.harness.records.options import map_services
 from splitbrain.harness.run.capacity import UTILIZATION
 from splitbrain.harness.run.starvation import compute_conclusive_seconds
 from splitbrain.harness.store.checklist import FAILOVER_PREFIX, Cell
 from splitbrain.harness.store.chosen_load import OPERATIONS_MIN
 from splitbrain.harness.store.night import MeasuredLoad
 from splitbrain.harness.systems.addresses import explain_fixed_addresses, is_fault_named
-from splitbrain.harness.systems.options import map_services
 from splitbrain.harness.workload_profile import get_profile
 
 CHECKLIST = "checklist"

@@ -26,12 +26,12 @@ from splitbrain.harness.faults.plan_text import format_plan
 from splitbrain.harness.faults.timeline import is_fault_start, parse_fault_name
 from splitbrain.harness.history import History
 from splitbrain.harness.kept.needs import label_planned_fault, label_step, may_match
+from splitbrain.harness.records.options import Roles
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.scenarios.fault_script import ScriptStep
 from splitbrain.harness.scenarios.scenario import BrokenScenario, Scenario
 from splitbrain.harness.store import night, paths, portable, redaction
 from splitbrain.harness.store.run_directory import CRASH_IMAGE
-from splitbrain.harness.systems.options import Roles
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
 _NEAREST = 3

@@ -35,6 +35,7 @@ from splitbrain.harness.campaigns.keeping.experiments import (
     remove_known_faults,
     shift_entropy,
 )
+from splitbrain.harness.campaigns.night.staleness import Project
 from splitbrain.harness.campaigns.shrinking.script_runs import compute_default_parallelism
 from splitbrain.harness.confirmation import RerunsCannotStart
 from splitbrain.harness.execution.pool import ExperimentPool, Observation
@@ -44,7 +45,6 @@ from splitbrain.harness.kept.entries import KeptFailure, Route, identify_system,
 from splitbrain.harness.kept.matching import match_run
 from splitbrain.harness.kept.needs import format_needs
 from splitbrain.harness.kept.proof import FIX_ERROR, count_required_runs, count_runs_at_rate
-from splitbrain.harness.kept.staleness import Project
 from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.store import StoreError

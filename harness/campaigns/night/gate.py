@@ -21,6 +21,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from splitbrain.harness import assembly
+from splitbrain.harness.campaigns.night.staleness import Project
 from splitbrain.harness.campaigns.night.trial import find_image_statistics
 from splitbrain.harness.execution.supervisors import ImageOrigin
 from splitbrain.harness.faults.timeline import SCRIPT
@@ -35,7 +36,6 @@ from splitbrain.harness.kept.entries import (
 )
 from splitbrain.harness.kept.matching import match_run
 from splitbrain.harness.kept.sightings import find_doubt, locate_losses
-from splitbrain.harness.kept.staleness import Project
 from splitbrain.harness.store import FAILED, KEPT, Results, TestRecord
 from splitbrain.harness.store.failure_kinds import get_kind
 from splitbrain.harness.store.failures import list_verdict_failures

@@ -20,6 +20,8 @@ from splitbrain.harness.history import History
 from splitbrain.harness.judge.cells import is_about_unserved_majority
 from splitbrain.harness.judge.exercise import find_exercise, is_idle, name_fault
 from splitbrain.harness.judge.losses import count_losses
+from splitbrain.harness.records.availability import TESTED_ENTRIES, AvailabilityPromise
+from splitbrain.harness.records.options import map_services
 from splitbrain.harness.store import Results, StoreError, read, read_test_record, setup_record
 from splitbrain.harness.store.coverage import collect_passing_findings
 from splitbrain.harness.store.impact import Impact
@@ -27,8 +29,6 @@ from splitbrain.harness.store.night import ImageStatistics, MeasuredLoad, TrialR
 from splitbrain.harness.store.run_directory import UNCONFIRMED_IMAGE
 from splitbrain.harness.store.signatures import list_keys, list_red_failures
 from splitbrain.harness.store.upgrade.failure_names import map_symptom_names
-from splitbrain.harness.systems.availability import TESTED_ENTRIES, AvailabilityPromise
-from splitbrain.harness.systems.options import map_services
 from splitbrain.harness.verdict import LATE, TAKEOVER_WAIT
 
 _RECORDS = ("test.json", "verdicts.json")

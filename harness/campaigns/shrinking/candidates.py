@@ -13,6 +13,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from splitbrain.harness.faults.file_calls import ANY_FILE
 from splitbrain.harness.faults.kinds import KILL, SYSCALL, FaultId
 from splitbrain.harness.faults.kinds.traps import GoroutineRecord, TrapRecord
 from splitbrain.harness.faults.timeline import is_fault_start, parse_fault_name
@@ -25,7 +26,6 @@ from splitbrain.harness.scenarios.fault_script import (
 )
 from splitbrain.harness.scenarios.scenario import Scenario
 from splitbrain.harness.store.spec import generate_node_names
-from splitbrain.harness.worlds.file_calls import ANY_FILE
 
 TRIAL_SECONDS = 12.0
 """The main phase of a first candidate, unless its faults take longer."""

@@ -229,7 +229,7 @@ class SyscallRecord(TrapRecord, frozen=True, kw_only=True):
         return text
 
     def _explain_firing(self, at: float, node: str, firing: Firing) -> str:
-        from splitbrain.harness.worlds.file_calls import ERROR_ACTIONS
+        from splitbrain.harness.faults.file_calls import ERROR_ACTIONS
 
         if firing.held is not None and firing.killed:
             effect = (

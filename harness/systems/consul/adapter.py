@@ -16,8 +16,9 @@ from typing import Any
 
 import msgspec
 
+from splitbrain.harness.records.availability import AvailabilityPromise
+from splitbrain.harness.records.known import KnownResult, describe_missing_dependency
 from splitbrain.harness.systems import MembershipBounds, Options, Promise
-from splitbrain.harness.systems.availability import AvailabilityPromise
 from splitbrain.harness.systems.consul.search import SEARCH_SPACE
 from splitbrain.harness.systems.consul_api import promises as consul_promises
 from splitbrain.harness.systems.consul_api.availability import build_availability_promise
@@ -29,7 +30,6 @@ from splitbrain.harness.systems.consul_api.timing import (
     compute_pool_bounds,
     compute_wan_bounds,
 )
-from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
 from splitbrain.harness.systems.proconsul.adapter import HTTP_PORT, Proconsul
 from splitbrain.harness.systems.support.http import request_once
 from splitbrain.harness.systems.support.majorities import has_known_timing

@@ -11,9 +11,9 @@ from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
 
+from splitbrain.harness.records.promises import describe_membership_promise
 from splitbrain.harness.systems import MembershipBounds, Options, Promise
 from splitbrain.harness.systems.consul_api.fixtures import DISCOVERY_KEYS, TOKEN_CACHE_KEYS
-from splitbrain.harness.systems.promises import describe_membership_promise
 
 MANUAL = "docs/proconsul/consul.md, Promises"
 

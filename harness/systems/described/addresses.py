@@ -15,10 +15,10 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
+from splitbrain.harness.records.options import Options
 from splitbrain.harness.systems.described.actions import Action, Call
 from splitbrain.harness.systems.described.description import Description
 from splitbrain.harness.systems.described.templates import fill_placeholders, list_placeholders
-from splitbrain.harness.systems.options import Options
 
 _MARK = "\0"
 """Surrounds a replica's name where a filled text would have its address."""

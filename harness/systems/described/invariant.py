@@ -22,12 +22,12 @@ from typing import Any, Literal
 
 import msgspec
 
+from splitbrain.harness.records.options import Options
 from splitbrain.harness.systems.declared import describe_origin
 from splitbrain.harness.systems.described.action_reader import OK_STATUSES, ActionKeys, Role, read_actions
 from splitbrain.harness.systems.described.actions import Action, Call, Command, Request, has_placeholder
 from splitbrain.harness.systems.described.credentials import Credentials
 from splitbrain.harness.systems.described.reading import Names, Reader
-from splitbrain.harness.systems.options import Options
 
 Expectation = Literal["nothing", "exactly once", "at least once", "at most once", "any number", "growth"]
 

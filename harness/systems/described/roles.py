@@ -9,10 +9,10 @@ from collections.abc import Sequence
 from typing import Any
 
 from splitbrain.harness import limits
-from splitbrain.harness.systems.availability import LEADER
+from splitbrain.harness.records.availability import LEADER
+from splitbrain.harness.records.losable_nodes import find_unknown_entry_error, is_target
+from splitbrain.harness.records.options import Options, Roles
 from splitbrain.harness.systems.described.description import Description
-from splitbrain.harness.systems.losable_nodes import find_unknown_entry_error, is_target
-from splitbrain.harness.systems.options import Options, Roles
 from splitbrain.harness.worlds import SetupError
 
 _INTERPRETER = re.compile(r"python[\d.]*|node|ruby|perl|php")

@@ -6,6 +6,7 @@ import os
 import shutil
 from collections.abc import Mapping, Sequence
 
+from splitbrain.harness.records.options import is_setting
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.described.addresses import explain_given_addresses
 from splitbrain.harness.systems.described.base import DescribedPart
@@ -14,7 +15,6 @@ from splitbrain.harness.systems.described.launcher import Launcher
 from splitbrain.harness.systems.described.preset import describe_missing_program
 from splitbrain.harness.systems.described.replica import Replica
 from splitbrain.harness.systems.described.roles import assign_roles as assign_roles
-from splitbrain.harness.systems.options import is_setting
 from splitbrain.harness.systems.unsettled import Unsettled
 from splitbrain.harness.worlds import Cluster
 

@@ -21,16 +21,16 @@ import msgspec
 
 from splitbrain.harness import remedies
 from splitbrain.harness.history import VersionedValue
+from splitbrain.harness.records import raft_logs
+from splitbrain.harness.records.availability import AvailabilityPromise
+from splitbrain.harness.records.known import KnownResult
+from splitbrain.harness.records.log_patterns import LogPatterns
 from splitbrain.harness.systems import Exemption, Options, Promise, System, await_nodes
-from splitbrain.harness.systems.availability import AvailabilityPromise
 from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
 from splitbrain.harness.systems.etcd.client import EtcdKV
 from splitbrain.harness.systems.etcd.gateway import GatewayConnection, NotFound
 from splitbrain.harness.systems.etcd.objects import REQUESTS
 from splitbrain.harness.systems.etcd.search import SEARCH_SPACE
-from splitbrain.harness.systems.known import KnownResult
-from splitbrain.harness.systems.log_patterns import LogPatterns
-from splitbrain.harness.systems.support import raft_logs
 from splitbrain.harness.systems.support.http import HttpClient, request_once
 from splitbrain.harness.systems.support.majorities import has_known_timing, promise_majority
 from splitbrain.harness.systems.support.queries import query_nodes, use_client

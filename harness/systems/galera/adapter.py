@@ -12,9 +12,9 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
+from splitbrain.harness.records.known import KnownResult, describe_missing_dependency
 from splitbrain.harness.systems import Exemption, Options, Promise, System, await_nodes
 from splitbrain.harness.systems.clients import Refused
-from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
 from splitbrain.harness.systems.support.logins import read_login
 from splitbrain.harness.systems.support.queries import use_client
 from splitbrain.harness.systems.support.settings import (

@@ -19,11 +19,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
+from splitbrain.harness.records.known import KnownResult, describe_missing_dependency
 from splitbrain.harness.systems import Exemption, Options, Promise, System, await_nodes
 from splitbrain.harness.systems.kafka import settings as kafka_settings
 from splitbrain.harness.systems.kafka.client import TOPIC, KafkaAdmin, KafkaClient
 from splitbrain.harness.systems.kafka.metadata import fetch_metadata
-from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
 from splitbrain.harness.systems.leadership import Leadership
 from splitbrain.harness.systems.support.queries import query_nodes, use_client
 from splitbrain.harness.systems.support.settings import (

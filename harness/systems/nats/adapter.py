@@ -15,15 +15,15 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness import limits
+from splitbrain.harness.records.known import KnownResult, describe_missing_dependency
+from splitbrain.harness.records.promises import add_scheduling_margin
 from splitbrain.harness.systems import Exemption, Options, Promise, System, await_nodes
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
 from splitbrain.harness.systems.leadership import Leadership
 from splitbrain.harness.systems.nats import settings as nats_settings
 from splitbrain.harness.systems.nats.admin import MOVES, OPERATIONS, NatsAdmin, fetch_monitoring_data
 from splitbrain.harness.systems.nats.client import connect
 from splitbrain.harness.systems.nats.objects import REQUESTS
-from splitbrain.harness.systems.promises import add_scheduling_margin
 from splitbrain.harness.systems.support.queries import use_client
 from splitbrain.harness.systems.support.settings import require_fresh_reads_of_lone_server
 from splitbrain.harness.systems.unsettled import Unsettled, find_unsettled_node

@@ -14,11 +14,11 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
+from splitbrain.harness.records.known import KnownResult, describe_missing_dependency
+from splitbrain.harness.records.log_patterns import LogPatterns
 from splitbrain.harness.systems import Exemption, Options, Promise, await_nodes
 from splitbrain.harness.systems.clients import Refused
 from splitbrain.harness.systems.etcd.adapter import build_member_flags
-from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
-from splitbrain.harness.systems.log_patterns import LogPatterns
 from splitbrain.harness.systems.patroni import settings as patroni_settings
 from splitbrain.harness.systems.patroni.settings import TTL, list_database_nodes
 from splitbrain.harness.systems.postgres import adapter as postgres

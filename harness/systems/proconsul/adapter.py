@@ -16,8 +16,10 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness.history import VersionedValue
+from splitbrain.harness.records import raft_logs
+from splitbrain.harness.records.availability import AvailabilityPromise
+from splitbrain.harness.records.log_patterns import LogPatterns
 from splitbrain.harness.systems import MembershipBounds, Options, Promise, System, await_nodes
-from splitbrain.harness.systems.availability import AvailabilityPromise
 from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
 from splitbrain.harness.systems.consul_api import promises as consul_promises
 from splitbrain.harness.systems.consul_api import timing as timing
@@ -47,7 +49,6 @@ from splitbrain.harness.systems.consul_api.http import call_agent, open_agent_cl
 from splitbrain.harness.systems.consul_api.operator import Operator
 from splitbrain.harness.systems.consul_api.syntax import draw_address_template, format_interfaces
 from splitbrain.harness.systems.leadership import Leadership
-from splitbrain.harness.systems.log_patterns import LogPatterns
 from splitbrain.harness.systems.proconsul.joining import (
     JOIN_KEYS,
     JOIN_MODES,
@@ -57,7 +58,6 @@ from splitbrain.harness.systems.proconsul.joining import (
     remove_retry_join,
 )
 from splitbrain.harness.systems.proconsul.search import SEARCH_SPACE, draw_settings
-from splitbrain.harness.systems.support import raft_logs
 from splitbrain.harness.systems.support.http import HttpClient, HttpResponse, request_once
 from splitbrain.harness.systems.support.keys import decode_base64_value
 from splitbrain.harness.systems.support.majorities import has_known_timing

@@ -20,9 +20,9 @@ from typing import Any
 
 from splitbrain.harness import remedies
 from splitbrain.harness.history import VersionedValue
+from splitbrain.harness.records.known import KnownResult
 from splitbrain.harness.systems import Exemption, Options, Promise, System, await_nodes
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.known import KnownResult
 from splitbrain.harness.systems.search import SearchSpace, Setting
 from splitbrain.harness.systems.support.http import HttpClient
 from splitbrain.harness.systems.support.queries import query_nodes, use_client

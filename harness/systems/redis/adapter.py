@@ -14,12 +14,12 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
+from splitbrain.harness.records.known import KnownResult, describe_missing_dependency
+from splitbrain.harness.records.log_patterns import LogPatterns
+from splitbrain.harness.records.promises import add_scheduling_margin
 from splitbrain.harness.systems import Exemption, Options, Promise, System
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
 from splitbrain.harness.systems.leadership import Leadership
-from splitbrain.harness.systems.log_patterns import LogPatterns
-from splitbrain.harness.systems.promises import add_scheduling_margin
 from splitbrain.harness.systems.redis import admin as redis_admin
 from splitbrain.harness.systems.redis.admin import (
     LOOKUP_SECONDS,

@@ -9,10 +9,10 @@ import json
 import math
 from collections.abc import Mapping
 
+from splitbrain.harness.records.known import KnownResult, describe_missing_dependency
+from splitbrain.harness.records.promises import describe_membership_promise
 from splitbrain.harness.systems import MembershipBounds, Options, Promise, System
 from splitbrain.harness.systems.clients import Refused
-from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
-from splitbrain.harness.systems.promises import describe_membership_promise
 from splitbrain.harness.systems.unsettled import Unsettled, find_unsettled_node
 from splitbrain.harness.worlds import Cluster
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 
-from splitbrain.harness.systems.availability import (
+from splitbrain.harness.records.availability import (
     MINORITY,
     AvailabilityPromise,
 )
-from splitbrain.harness.systems.options import Options
+from splitbrain.harness.records.options import Options
 
 SELF_CONTAINED_WORKLOADS = frozenset(
     {"register", "set", "session", "counter", "ids", "append", "wr", "bank", "long-fork", "cross-dc"}

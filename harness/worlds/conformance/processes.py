@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
+from splitbrain.harness.faults.file_calls import ANY_FILE, CAPABILITY_BY_CALL, Call, SyscallFault
 from splitbrain.harness.waiting import Polls
 from splitbrain.harness.worlds import (
     CAPABILITIES,
@@ -36,7 +37,6 @@ from splitbrain.harness.worlds.conformance.suite import (
     check,
     send_probe_request,
 )
-from splitbrain.harness.worlds.file_calls import ANY_FILE, CAPABILITY_BY_CALL, Call, SyscallFault
 
 # --- Processes
 

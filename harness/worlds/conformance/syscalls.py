@@ -7,11 +7,11 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any
 
+from splitbrain.harness.faults.file_calls import ANY_FILE, SyscallFault
 from splitbrain.harness.waiting import require
 from splitbrain.harness.worlds import Skew, SyscallFaultCluster
 from splitbrain.harness.worlds.conformance import suite
 from splitbrain.harness.worlds.conformance.suite import DAEMON_PORT, ProbeClient, check, send_probe_request
-from splitbrain.harness.worlds.file_calls import ANY_FILE, SyscallFault
 
 _ENDLESS_SECONDS = 600.0
 

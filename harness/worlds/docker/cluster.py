@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
 from splitbrain.harness import remedies
+from splitbrain.harness.faults.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.worlds import DEFAULT_PACKAGES, CommandResult, SetupError, SystemOptions, fast_loop
 from splitbrain.harness.worlds.capabilities import REQUEST_FAULTS
 from splitbrain.harness.worlds.disk import fuse
@@ -25,7 +26,6 @@ from splitbrain.harness.worlds.docker.compose_file import Project, find_compose_
 from splitbrain.harness.worlds.docker.engine import BRIDGE_NAME, HUB, RUN, Engine, format_bridge_name
 from splitbrain.harness.worlds.docker.on_engine import CAPABILITIES, ContainerCluster
 from splitbrain.harness.worlds.endpoints import Endpoints, parse_endpoints
-from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.worlds.links.reset import RESET_CAPABILITIES
 from splitbrain.harness.worlds.node.framing import HarnessTunnelEnd
 from splitbrain.harness.worlds.real import bundle, dial_guard

@@ -15,7 +15,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any
 
-from splitbrain.harness.worlds import node_logs
+from splitbrain.harness.records import node_files
 from splitbrain.harness.worlds.kubernetes import pods
 from splitbrain.harness.worlds.kubernetes.api import Api, ApiError, call_in_background
 
@@ -111,7 +111,7 @@ class LogCopier:
         self._file.parent.mkdir(exist_ok=True)
         with self._file.open("ab") as file:
             file.write(data)
-        node_logs.shorten_log(self._file)
+        node_files.shorten_log(self._file)
 
 
 def _split_lines(chunks: Iterable[bytes]) -> Iterator[list[bytes]]:

@@ -37,6 +37,7 @@ from weakref import WeakSet
 
 from splitbrain import ROOT
 from splitbrain.harness import limits, remedies
+from splitbrain.harness.faults.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.worlds import (
     CommandResult,
     InjectionError,
@@ -55,7 +56,6 @@ from splitbrain.harness.worlds.capabilities import (
     REQUEST_FAULTS,
 )
 from splitbrain.harness.worlds.disk.change_trap import ChangePattern
-from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.worlds.links.reset import RESET_CAPABILITIES
 from splitbrain.harness.worlds.netns import temporary
 from splitbrain.harness.worlds.netns.addresses import NETWORK as NETWORK

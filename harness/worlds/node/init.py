@@ -64,8 +64,8 @@ from functools import cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn, Protocol, TypeVar
 
+from splitbrain.harness.faults.file_calls import SyscallFault
 from splitbrain.harness.worlds import linux, resources
-from splitbrain.harness.worlds.file_calls import SyscallFault
 from splitbrain.harness.worlds.links import reset
 from splitbrain.harness.worlds.node import usage
 from splitbrain.harness.worlds.node.link_probe import LinkProbe

@@ -32,16 +32,17 @@ from dataclasses import dataclass
 from functools import lru_cache, partial
 from typing import Any, NamedTuple
 
-from splitbrain.harness.file_patterns import classify_file
-from splitbrain.harness.worlds import seccomp
-from splitbrain.harness.worlds.file_calls import (
+from splitbrain.harness.faults.file_calls import (
     ANY_FILE,
     CAPABILITY_BY_CALL,
     STARTUP_SECONDS,
     Call,
     FileCallCount,
     SyscallFault,
+    classify_file,
 )
+from splitbrain.harness.file_patterns import classify_file
+from splitbrain.harness.worlds import seccomp
 from splitbrain.harness.worlds.node import descriptors
 from splitbrain.harness.worlds.node.disk_calls import DiskCalls
 from splitbrain.harness.worlds.node.notifications import Allowance, Listener, Notification

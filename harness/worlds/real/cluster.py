@@ -13,6 +13,8 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any
 
+from splitbrain.harness.faults.file_calls import CAPABILITY_BY_CALL, FileCallCount, SyscallFault
+from splitbrain.harness.records import node_files
 from splitbrain.harness.worlds import (
     ClientError,
     Exit,
@@ -22,11 +24,9 @@ from splitbrain.harness.worlds import (
     Shape,
     Skew,
     make_unsupported_error,
-    node_logs,
 )
 from splitbrain.harness.worlds.cluster import ProcessUsage
 from splitbrain.harness.worlds.fast_loop import convert_real_to_loop_seconds
-from splitbrain.harness.worlds.file_calls import CAPABILITY_BY_CALL, FileCallCount, SyscallFault
 from splitbrain.harness.worlds.links.reset import Connection
 from splitbrain.harness.worlds.node import assertion_files
 from splitbrain.harness.worlds.real.client_proxy import ClientHostConnection
@@ -126,7 +126,7 @@ class RealCluster(ABC):
         """
         running = [node for node, host in self._hosts.items() if host.is_running]
         for node in running:
-            node_logs.shorten_log(self._log_paths[node])
+            node_files.shorten_log(self._log_paths[node])
         loop = asyncio.get_running_loop()
         self._log_timer = (
             loop.call_later(convert_real_to_loop_seconds(_LOG_CHECK_SECONDS), self._shorten_oversized_logs)
@@ -227,7 +227,7 @@ class RealCluster(ABC):
         self._subscribers.append(callback)
 
     def _handle_exit(self, record: Exit) -> None:
-        node_logs.shorten_log(self.get_log_path(record.node))
+        node_files.shorten_log(self.get_log_path(record.node))
         self.exits.append(record)
         if record.node in self._restarters:
             self._restarters[record.node].on_exit(record)

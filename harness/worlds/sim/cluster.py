@@ -26,6 +26,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any
 
+from splitbrain.harness.faults.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.worlds import (
     CAPABILITIES,
     CommandResult,
@@ -40,7 +41,6 @@ from splitbrain.harness.worlds import (
     make_unsupported_error,
 )
 from splitbrain.harness.worlds.errors import InvariantReport
-from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.worlds.losses import LossTally
 from splitbrain.harness.worlds.resources import RESOURCE_CAPABILITIES, ResourceLimits
 from splitbrain.harness.worlds.sim.clock import EPOCH_NS, Clock

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any, TextIO
 
 from splitbrain.harness import limits
-from splitbrain.harness.worlds import node_logs
+from splitbrain.harness.records import node_files
 from splitbrain.harness.worlds.sim.loop import SimulatedLoop
 from splitbrain.harness.worlds.sim.process import Process, make_harness_context
 
@@ -67,7 +67,7 @@ class LogFile:
     def _shorten_if_too_large(self) -> None:
         self._unchecked = 0
         with self._loop.run_as_harness():  # the sandbox would refuse these files to the writing process
-            make_harness_context().run(node_logs.shorten_log, self._path)
+            make_harness_context().run(node_files.shorten_log, self._path)
 
 
 class LogWriter(io.TextIOBase):

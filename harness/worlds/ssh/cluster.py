@@ -21,6 +21,7 @@ from typing import Any, TypeVar
 
 from splitbrain import ROOT
 from splitbrain.harness import limits, remedies
+from splitbrain.harness.faults.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.worlds import (
     DEFAULT_PACKAGES,
     CommandResult,
@@ -33,7 +34,6 @@ from splitbrain.harness.worlds import (
     make_unsupported_error,
     shapes,
 )
-from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.worlds.links.reset import RESET_CAPABILITIES
 from splitbrain.harness.worlds.node.framing import HarnessTunnelEnd, read_frame
 from splitbrain.harness.worlds.real import client_proxy, packages

@@ -54,7 +54,7 @@ def test_a_survey_of_nothing_is_no_success(tmp_path: Path, capsys: pytest.Captur
 
 
 OWN = """
-from splitbrain.harness.systems.known import KnownResult
+from splitbrain.harness.records.known import KnownResult
 from splitbrain.harness.systems.memory import Memory
 
 class Mine(Memory):

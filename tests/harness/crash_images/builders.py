@@ -11,9 +11,9 @@ from splitbrain.harness.crash_images.points import Points
 from splitbrain.harness.crash_images.recording import Recording
 from splitbrain.harness.crash_images.turns import PlaceMemory
 from splitbrain.harness.history import History
+from splitbrain.harness.records.options import Roles
 from splitbrain.harness.run.checking import check_history_and_decide_outcome, decide_outcome
 from splitbrain.harness.store import ProblemRecord
-from splitbrain.harness.systems.options import Roles
 from splitbrain.harness.verdict import Verdict
 from splitbrain.harness.worlds.disk import journal
 from splitbrain.harness.worlds.disk.journal import Kind

@@ -17,11 +17,11 @@ from splitbrain.harness.crash_images.search import ImageSearch
 from splitbrain.harness.crash_images.triage import Tally
 from splitbrain.harness.history import History, Op, encode
 from splitbrain.harness.judge.resumed import UNREAD, has_read_earlier_data
+from splitbrain.harness.records.options import Roles
 from splitbrain.harness.report.image_coverage import describe_image_coverage
 from splitbrain.harness.store import ProblemRecord, places
 from splitbrain.harness.store.night import ImageStatistics
 from splitbrain.harness.store.signatures import list_keys
-from splitbrain.harness.systems.options import Roles
 from splitbrain.harness.worlds.disk import journal
 from splitbrain.harness.worlds.disk.journal import Kind
 from tests.harness.crash_images.builders import (

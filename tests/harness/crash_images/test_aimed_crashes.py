@@ -10,7 +10,7 @@ from splitbrain.harness.crash_images.points import Points
 from splitbrain.harness.crash_images.recording import Recording
 from splitbrain.harness.history import NEMESIS, Op
 from splitbrain.harness.history.op import encode
-from splitbrain.harness.systems.options import Roles
+from splitbrain.harness.records.options import Roles
 from splitbrain.harness.worlds.disk import journal
 from splitbrain.harness.worlds.disk.change_trap import ANY_CHANGE, ChangePattern
 from splitbrain.harness.worlds.disk.journal import Kind, Record

@@ -23,8 +23,8 @@ from splitbrain.harness.crash_images.triage import Tally
 from splitbrain.harness.execution import images
 from splitbrain.harness.faults.places import read_notes
 from splitbrain.harness.history import Op
+from splitbrain.harness.records.options import Roles
 from splitbrain.harness.systems.described.forms import KnownForms, compute_form
-from splitbrain.harness.systems.options import Roles
 from splitbrain.harness.worlds.disk import journal
 from splitbrain.harness.worlds.disk.writeback import Keep
 from splitbrain.workloads.ids import UniqueIdsWorkload

@@ -19,10 +19,10 @@ from splitbrain.harness.judge.exemptions import SurvivedFaults, apply_terms
 from splitbrain.harness.judge.judgement import amend_results, decide
 from splitbrain.harness.judge.weakening import Loss
 from splitbrain.harness.judge.windows import Terms
+from splitbrain.harness.records.options import Roles
 from splitbrain.harness.run.checking import check_history_and_decide_outcome
 from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.store import ProblemRecord
-from splitbrain.harness.systems.options import Roles
 from splitbrain.harness.verdict import Excuse
 
 NODES = ("api", "db")

@@ -11,10 +11,10 @@ from splitbrain.harness.judge.exemptions import apply_terms
 from splitbrain.harness.judge.judgement import judge_run
 from splitbrain.harness.judge.losses import find_lost_writes
 from splitbrain.harness.judge.windows import Terms
+from splitbrain.harness.records.options import Options, Roles
 from splitbrain.harness.store import ProblemRecord
 from splitbrain.harness.store.coverage import collect_findings
 from splitbrain.harness.systems.galera.adapter import Galera
-from splitbrain.harness.systems.options import Options, Roles
 from splitbrain.harness.verdict import UNTESTED
 
 NODES = ("api", "db")

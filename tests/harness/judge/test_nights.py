@@ -22,13 +22,13 @@ from splitbrain.harness.campaigns.night.trial import map_promised_entries
 from splitbrain.harness.cli._ending import conclude, read_night_view
 from splitbrain.harness.judge.judgement import judge_run
 from splitbrain.harness.judge.nights import judge_night
+from splitbrain.harness.records.availability import AvailabilityPromise
 from splitbrain.harness.report.formatting import OUTCOME_NAMES
 from splitbrain.harness.store import night
 from splitbrain.harness.store.checklist import PlannedCell
 from splitbrain.harness.store.night import AVAILABLE, RunRecord
 from splitbrain.harness.suite.night import PytestNightRunner
 from splitbrain.harness.systems import Options
-from splitbrain.harness.systems.availability import AvailabilityPromise
 from tests.support.absences import NODES, build_history, down, lose
 from tests.support.hunt_records import build_hunt, build_trial
 

@@ -7,9 +7,9 @@ from splitbrain.checkers.set_full import SetFull
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.judge.exemptions import SurvivedFaults, apply_terms
 from splitbrain.harness.judge.windows import Terms
+from splitbrain.harness.records.options import Roles
 from splitbrain.harness.run.checking import check_history_and_decide_outcome
 from splitbrain.harness.run.problems import Problem
-from splitbrain.harness.systems.options import Roles
 
 TERMS = Terms(("api", "db", "stub"), Roles(survives={"db": ("kill", "partition"), "stub": ("request",)}))
 KILL_STUB = ("start-kill", {"nodes": ["stub"]})

@@ -20,11 +20,11 @@ from splitbrain.harness.kept.extent import locate_loss, measure_extent
 from splitbrain.harness.kept.lost_writes import find_writes
 from splitbrain.harness.kept.matching import match_run
 from splitbrain.harness.kept.sightings import find_doubt
+from splitbrain.harness.records.options import Roles
 from splitbrain.harness.scenarios.fault_script import FaultScript, ScriptStep
 from splitbrain.harness.scenarios.scenario import Scenario
 from splitbrain.harness.store import Results
 from splitbrain.harness.store.failures import list_verdict_failures
-from splitbrain.harness.systems.options import Roles
 from splitbrain.harness.verdict import Evidence, Verdict
 from tests.support.commands import replace_in
 from tests.support.forgetful_store import write_entry, write_system_file

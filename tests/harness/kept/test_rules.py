@@ -7,7 +7,7 @@ from splitbrain.harness.kept.entries import parse_entry
 from splitbrain.harness.kept.matching import match_failure
 from splitbrain.harness.kept.needs import label_step, list_labels_before
 from splitbrain.harness.kept.proof import compute_lower_bound, count_required_runs
-from splitbrain.harness.systems.options import Roles
+from splitbrain.harness.records.options import Roles
 
 APPLICATION = Roles(services={"db": ("db",), "worker": ("worker-1", "worker-2")}, has_majority=False)
 

@@ -7,11 +7,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from splitbrain.harness.faults import requests
+from splitbrain.harness.faults import file_calls, requests
 from splitbrain.harness.faults.kinds import KINDS, decode_record
 from splitbrain.harness.history import NEMESIS, History, Op
 from splitbrain.harness.report.fault_spans import list_fault_spans
-from splitbrain.harness.worlds import file_calls
 from splitbrain.harness.worlds.disk.mount import SLOW_SECONDS
 from splitbrain.harness.worlds.losses import LossTally
 from splitbrain.harness.worlds.shapes import NEEDS

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.history import History, Op
+from splitbrain.harness.records.log_patterns import LogPatterns
 from splitbrain.harness.report import log_events, logs
-from splitbrain.harness.systems.log_patterns import LogPatterns
 
 BEGAN = datetime(2026, 3, 1, 12, 0, 0, tzinfo=UTC)
 

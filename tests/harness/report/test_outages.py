@@ -12,11 +12,11 @@ from splitbrain.checkers.service import ServiceOverTime
 from splitbrain.harness.history import History
 from splitbrain.harness.judge.exemptions import apply_terms
 from splitbrain.harness.judge.windows import Terms
+from splitbrain.harness.records.options import Roles
+from splitbrain.harness.records.promises import Exemption
 from splitbrain.harness.report import issue, overview, run_files, run_page, story
 from splitbrain.harness.report.outages import find_lasting_outage
 from splitbrain.harness.report.unfinished import describe_unfinished
-from splitbrain.harness.systems.options import Roles
-from splitbrain.harness.systems.promises import Exemption
 from splitbrain.harness.verdict import Evidence, Verdict
 from tests.harness.report.stories import Story
 

@@ -6,9 +6,9 @@ from types import SimpleNamespace
 import pytest
 
 from splitbrain.harness.history import NEMESIS, Op
+from splitbrain.harness.records.log_patterns import LogPatterns
 from splitbrain.harness.run.exits import CrashTracker
 from splitbrain.harness.run.problems import Problems
-from splitbrain.harness.systems.log_patterns import LogPatterns
 from splitbrain.harness.worlds import Exit
 
 STACK = "example.org/store.(*Server).Close\n\tstore/server.go:120"

@@ -8,13 +8,13 @@ from splitbrain.checkers.evidence.checker import EvidenceForPass
 from splitbrain.checkers.evidence.operations import OperationsRecover
 from splitbrain.checkers.promised_service import PromisedService
 from splitbrain.checkers.service import ServiceOverTime
+from splitbrain.harness.records.availability import AvailabilityPromise
 from splitbrain.harness.run.checking import check_history_on_shared_machine
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.starvation import Starvation
 from splitbrain.harness.store import samples
 from splitbrain.harness.store.samples import Sample
 from splitbrain.harness.systems import Options
-from splitbrain.harness.systems.availability import AvailabilityPromise
 from splitbrain.harness.worlds.node import usage
 from tests.support.absences import NODES, build_history, down, lose
 

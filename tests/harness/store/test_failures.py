@@ -17,6 +17,7 @@ from splitbrain.harness.campaigns.shrinking.repeat_records import identify_fault
 from splitbrain.harness.campaigns.shrinking.shrink import shrink
 from splitbrain.harness.cli import machine_output
 from splitbrain.harness.log_errors.record import LoggedError
+from splitbrain.harness.records.known import KnownResult
 from splitbrain.harness.report.formatting import build_headline
 from splitbrain.harness.scenarios.replay import describe_replay_outcome, replay
 from splitbrain.harness.scenarios.scenario import Scenario, read, simulate
@@ -25,7 +26,6 @@ from splitbrain.harness.store import ProblemRecord, Results, formats, repeats, s
 from splitbrain.harness.store.exits import ExitRecord
 from splitbrain.harness.store.failure_kinds import KINDS, KINDS_BY_SOURCE, format_title, get_rank, is_key
 from splitbrain.harness.store.upgrade.failure_names import translate_name
-from splitbrain.harness.systems.known import KnownResult
 from splitbrain.harness.verdict import Evidence, Excuse, Verdict
 from splitbrain.workloads.register import Register
 

@@ -13,7 +13,7 @@ import pytest
 from splitbrain.harness import registry, store
 from splitbrain.harness.cli import main
 from splitbrain.harness.history import History
-from splitbrain.harness.systems.known import KnownResult
+from splitbrain.harness.records.known import KnownResult
 from tests.support.privileges import require_fuse
 
 

@@ -22,7 +22,7 @@ HARNESS = """
 import asyncio, contextlib, sys
 from pathlib import Path
 from splitbrain.harness.worlds.conformance import DAEMON_PORT, ProbeClient
-from splitbrain.harness.worlds.file_calls import SyscallFault
+from splitbrain.harness.faults.file_calls import SyscallFault
 from splitbrain.harness.worlds.netns.cluster import Netns
 
 NODES = tuple(f"n{i}" for i in range(1, 6))

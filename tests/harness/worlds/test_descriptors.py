@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from splitbrain.harness.worlds.file_calls import STARTUP_SECONDS, SYSCALL_CAPABILITIES, SyscallFault
+from splitbrain.harness.faults.file_calls import STARTUP_SECONDS, SYSCALL_CAPABILITIES, SyscallFault
 from splitbrain.harness.worlds.netns.cluster import Netns
 from splitbrain.harness.worlds.node.descriptors import FIRST_HIGH, is_go_program
 from tests.support.privileges import require_syscall_faults

@@ -16,10 +16,10 @@ from hypothesis import Phase, example, given, settings
 from hypothesis import strategies as st
 
 from splitbrain.harness.crash_images.image import copy_tree
+from splitbrain.harness.faults.file_calls import CAPABILITY_BY_CALL, SyscallFault
 from splitbrain.harness.worlds.capabilities import DISK_JOURNAL
 from splitbrain.harness.worlds.disk import journal
 from splitbrain.harness.worlds.disk.rebuild import RebuiltDisk
-from splitbrain.harness.worlds.file_calls import CAPABILITY_BY_CALL, SyscallFault
 from splitbrain.harness.worlds.netns.cluster import Netns
 from tests.harness.worlds import disk_calls
 from tests.harness.worlds.disk_calls import describe_tree

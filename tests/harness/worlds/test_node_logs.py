@@ -6,8 +6,8 @@ import sys
 import pytest
 
 from splitbrain.harness import limits, registry
+from splitbrain.harness.records import node_files
 from splitbrain.harness.report import run_files
-from splitbrain.harness.worlds import node_logs
 from tests.support.privileges import require_real_processes
 
 LIMIT = 1 << 16
@@ -34,11 +34,11 @@ def test_a_log_keeps_its_start_and_its_end(tmp_path):
     log = tmp_path / "nodes" / "n1" / "log"
     log.parent.mkdir(parents=True)
     log.write_text("first words\n".ljust(LIMIT, "\n"))
-    node_logs.shorten_log(log)
-    assert (log.stat().st_size, node_logs.describe_shortened_logs(tmp_path)) == (LIMIT, [])
+    node_files.shorten_log(log)
+    assert (log.stat().st_size, node_files.describe_shortened_logs(tmp_path)) == (LIMIT, [])
     with log.open("a", buffering=1) as writer:
         writer.write("last words\n")
-        node_logs.shorten_log(log)
+        node_files.shorten_log(log)
         writer.write("later\n")
     assert log.stat().st_size < LIMIT
     first, notice, *last = filter(None, log.read_text().splitlines())
@@ -60,7 +60,7 @@ def test_a_flood_is_cut_while_the_node_runs(name, tmp_path):
         try:
             await cluster.start("n1", [sys.executable, str(tmp_path / "flood.py")], {})
             async with asyncio.timeout(120):
-                while not node_logs.describe_shortened_logs(tmp_path):  # noqa: ASYNC110 (a file has no event)
+                while not node_files.describe_shortened_logs(tmp_path):  # noqa: ASYNC110 (a file has no event)
                     await asyncio.sleep(0.05)
             assert cluster.is_process_running("n1")
         finally:
@@ -76,8 +76,8 @@ def test_a_reader_goes_on_at_the_kept_end_after_a_cut(tmp_path):
     log = tmp_path / "log"
     log.write_text("x\n" * (LIMIT // 2))
     offset = log.stat().st_size
-    assert node_logs.find_resume_offset(log, offset) == offset
+    assert node_files.find_resume_offset(log, offset) == offset
     with log.open("a") as writer:
         writer.write("too many open files\n")
-    node_logs.shorten_log(log)
-    assert b"too many open files" in log.read_bytes()[node_logs.find_resume_offset(log, offset) :]
+    node_files.shorten_log(log)
+    assert b"too many open files" in log.read_bytes()[node_files.find_resume_offset(log, offset) :]

@@ -10,7 +10,7 @@ import pytest
 
 from splitbrain.harness.faults.requests import RequestPlace
 from splitbrain.harness.generator import Operation
-from splitbrain.harness.systems.options import Options
+from splitbrain.harness.records.options import Options
 from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds import Shape
 from splitbrain.harness.worlds.capabilities import REQUEST_FAULTS

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from splitbrain.harness.worlds.file_calls import CAPABILITY_BY_CALL
+from splitbrain.harness.faults.file_calls import CAPABILITY_BY_CALL
 from splitbrain.harness.worlds.node import disk_calls, syscalls
 from splitbrain.harness.worlds.syscall_numbers import ARCHITECTURES
 

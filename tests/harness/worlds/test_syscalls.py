@@ -13,9 +13,9 @@ from typing import Any
 
 import pytest
 
+from splitbrain.harness.faults.file_calls import SYSCALL_CAPABILITIES, SyscallFault, classify_file
 from splitbrain.harness.file_patterns import classify_file
 from splitbrain.harness.worlds import InjectionError, conformance
-from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES, SyscallFault
 from splitbrain.harness.worlds.netns.cluster import Netns
 from splitbrain.harness.worlds.real.disk_faults import DISK_CAPABILITIES
 from splitbrain.harness.worlds.syscall_numbers import get_architecture
@@ -207,7 +207,7 @@ def test_files_that_differ_only_in_generated_parts_are_one_class(path: str, expe
 
 SUSPENDING_SUPERVISOR = """
 import os
-from splitbrain.harness.worlds.file_calls import SyscallFault
+from splitbrain.harness.faults.file_calls import SyscallFault
 from splitbrain.harness.worlds.node.syscalls import SyscallSupervisor
 
 def write_in_child(name):

@@ -8,8 +8,8 @@ from splitbrain.harness.campaigns.index.night_summary import format_night_summar
 from splitbrain.harness.campaigns.index.nights import read_store
 from splitbrain.harness.campaigns.index.remarks import list_remarks
 from splitbrain.harness.campaigns.index.view import build_night_view
-from splitbrain.harness.systems.availability import AvailabilityPromise
-from splitbrain.harness.systems.options import Roles
+from splitbrain.harness.records.availability import AvailabilityPromise
+from splitbrain.harness.records.options import Roles
 from splitbrain.harness.verdict import FINDINGS, UNTESTED
 
 

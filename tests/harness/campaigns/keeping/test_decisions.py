@@ -25,9 +25,9 @@ from splitbrain.harness.crash_images.points import NodeLoss, Point
 from splitbrain.harness.execution.pool import Observation
 from splitbrain.harness.faults.kinds.images import CrashImageRecord, DiskChange, LostChange
 from splitbrain.harness.kept.entries import parse_entry
+from splitbrain.harness.records.options import Roles
 from splitbrain.harness.scenarios.fault_script import FaultScript, ScriptStep
 from splitbrain.harness.scenarios.scenario import Scenario
-from splitbrain.harness.systems.options import Roles
 from splitbrain.harness.worlds.disk.cuts import Loss
 from splitbrain.harness.worlds.disk.journal import Kind
 from tests.support.planned_pool import PlannedPool

@@ -11,6 +11,7 @@ import msgspec
 import pytest
 
 from splitbrain.harness.cli import main
+from splitbrain.harness.records.options import Roles
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.declared import list_third_party_nodes
 from splitbrain.harness.systems.described import launcher
@@ -19,7 +20,6 @@ from splitbrain.harness.systems.described.file import InvalidSystemFile
 from splitbrain.harness.systems.described.launcher import find_direct_dependencies
 from splitbrain.harness.systems.described.service import Service
 from splitbrain.harness.systems.described.system import DescribedSystem, create_system_from_file
-from splitbrain.harness.systems.options import Roles
 from splitbrain.harness.worlds.kubernetes.cluster import PodCluster
 from tests.support.commands import SPLITBRAIN
 

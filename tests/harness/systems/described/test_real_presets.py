@@ -8,9 +8,9 @@ import sys
 
 import pytest
 
+from splitbrain.harness.records.options import Roles
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.described.system import create_system_from_file
-from splitbrain.harness.systems.options import Roles
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.netns.cluster import Netns
 from tests.support.commands import ROOT, get_only_run, replace_in, require_programs, run_test

@@ -9,9 +9,9 @@ from unittest.mock import MagicMock, Mock
 import pytest
 
 from splitbrain.harness.assembly import find_roles
+from splitbrain.harness.records.options import Options
 from splitbrain.harness.store import read_test_record
 from splitbrain.harness.systems.addresses import explain_fixed_addresses
-from splitbrain.harness.systems.options import Options
 from splitbrain.harness.systems.proconsul.adapter import Proconsul
 from splitbrain.harness.worlds.docker import hub
 from splitbrain.harness.worlds.docker.cluster import Docker

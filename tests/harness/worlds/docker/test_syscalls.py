@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from splitbrain.harness.faults.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.worlds import conformance
 from splitbrain.harness.worlds.docker.cluster import Docker
-from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES
 from tests.harness.worlds.docker.conftest import OnTheEnginesMachine
 from tests.harness.worlds.lent import Lent
 from tests.support.privileges import require_syscall_faults

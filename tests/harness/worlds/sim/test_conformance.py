@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
+from splitbrain.harness.faults.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.worlds import CAPABILITIES, Link, Shape, Skew, conformance
 from splitbrain.harness.worlds.conformance import suite
-from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.worlds.resources import RESOURCE_CAPABILITIES
 from splitbrain.harness.worlds.sim import Sim
 from splitbrain.harness.worlds.sim.cluster import SimCluster

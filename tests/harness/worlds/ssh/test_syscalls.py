@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from splitbrain.harness.faults.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.worlds import conformance
-from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES
 from tests.harness.worlds.lent import Lent
 from tests.harness.worlds.ssh.conftest import Run, world
 from tests.harness.worlds.ssh.lab import Lab

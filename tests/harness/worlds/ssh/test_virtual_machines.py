@@ -15,8 +15,8 @@ from typing import Any
 
 import pytest
 
+from splitbrain.harness.faults.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.worlds import SetupError, Skew, conformance
-from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.worlds.links.reset import RESET_CAPABILITIES
 from splitbrain.harness.worlds.real.cluster import CLOCK_CAPABILITIES
 from splitbrain.harness.worlds.real.disk_faults import DISK_CAPABILITIES

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 from itertools import permutations
 from typing import TYPE_CHECKING, Literal
 
-from splitbrain.harness.systems.availability import AvailabilityPromise
+from splitbrain.harness.records.availability import AvailabilityPromise
 from splitbrain.harness.worlds import Link, Shape
 
 if TYPE_CHECKING:  # clients import this module on hosts that have only the standard library

@@ -6,9 +6,9 @@ import math
 import re
 from typing import Any, get_args, get_type_hints
 
-from splitbrain.harness.faults import values
 from splitbrain.harness.faults.kinds import NETWORK
 from splitbrain.harness.worlds.shapes import PROTOCOLS, Shape
+from splitbrain.nemesis import values
 
 _CHOICES = {"links": get_args(values.Links), "protocol": (*PROTOCOLS,)}
 _TYPES = get_type_hints(Shape) | get_type_hints(values.FlapAndResetIntervals)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from splitbrain.harness.systems.availability import (
+from splitbrain.harness.records.availability import (
     DATACENTER,
     LEADER,
     MINORITY,
@@ -12,7 +12,7 @@ from splitbrain.harness.systems.availability import (
     TARGETS,
     AvailabilityPromise,
 )
-from splitbrain.harness.systems.options import Options
+from splitbrain.harness.records.options import Options
 
 
 def find_unknown_entry_error(without: Sequence[str], options: Options) -> str | None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from splitbrain.harness.systems.log_patterns import LogPatterns
+from splitbrain.harness.records.log_patterns import LogPatterns
 
 CONSUL_STYLE = LogPatterns(
     role=re.compile(r"entering ([\w-]+) state: term (\d+)"),
