@@ -38,6 +38,7 @@ from splitbrain.harness.crash_images.points import Points
 from splitbrain.harness.crash_images.recording import Recording, RunRecorder
 from splitbrain.harness.execution.images import create_image_pool
 from splitbrain.harness.options import parse_run_options, resolve
+from splitbrain.harness.records.node_files import JOURNAL
 from splitbrain.harness.runner import Run, run_and_check, write_record
 from splitbrain.harness.workers.pool import JobGroup
 from splitbrain.harness.worlds.disk import journal
@@ -119,7 +120,7 @@ def measure_recording(words: Sequence[str], directory: Path) -> None:
 
 def measure_memory(writes: int, directory: Path) -> None:
     """Find the points of a journal with 1,000 writes a second, and rebuild its end."""
-    (file := directory / "nodes/n1" / journal.FILE).parent.mkdir(parents=True)
+    (file := directory / "nodes/n1" / JOURNAL).parent.mkdir(parents=True)
     (directory / "history.jsonl").touch()
     with file.open("wb") as stream:
         stream.write(journal.encode(Kind.CREATE, 0, 2, stat.S_IFREG | 0o644, "./log", b""))

@@ -28,6 +28,7 @@ from splitbrain.harness.faults.survival import find_unknown_kind_error
 from splitbrain.harness.records.availability import AvailabilityPromise
 from splitbrain.harness.records.losable_nodes import find_unknown_entry_error
 from splitbrain.harness.records.options import Roles
+from splitbrain.harness.records.system_files import is_system_file
 from splitbrain.harness.store import (
     ADAPTER,
     WORKLOAD,
@@ -40,7 +41,6 @@ from splitbrain.harness.systems import declared
 from splitbrain.harness.systems.abilities import AddsRequiredSettings, StaysAvailable, SurvivesSomeFaults
 from splitbrain.harness.systems.addresses import check_plan_for_fixed_addresses
 from splitbrain.harness.systems.declared import list_third_party_nodes
-from splitbrain.harness.systems.described import is_system_file
 from splitbrain.harness.workload_profile import get_profile
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
@@ -362,6 +362,7 @@ def probe_world_capabilities(world: World, nemesis: str) -> dict[str, Any]:
     do not depend on its hosts, or if `nemesis` needs no optional capability.
     """
     from splitbrain.harness.worlds import WorldWithHostSpecificCapabilities
+    from splitbrain.nemesis.node_faults import find_action
     from splitbrain.nemesis.pause import HELD_TARGETS
 
     plan = _load_plan_if_valid(nemesis)
@@ -372,7 +373,9 @@ def probe_world_capabilities(world: World, nemesis: str) -> dict[str, Any]:
         or plan.images
         or holds_messages
         or plan.own_kinds
-        or any(kind.depends_on_host or (kind.inject and kind.needs - world.capabilities) for kind in kinds)
+        or any(
+            kind.depends_on_host or (find_action(kind) and kind.needs - world.capabilities) for kind in kinds
+        )
     )
     if not isinstance(world, WorldWithHostSpecificCapabilities):
         return {}
@@ -578,10 +581,11 @@ def _add_common_checkers(test: Test, workload_checkers: Sequence[Checker]) -> li
     from splitbrain.harness.judge.doubts import TimingSensitiveChecker
     from splitbrain.harness.judge.exemptions import SurvivedFaults, apply_terms
     from splitbrain.harness.judge.own_functions import apply_terms_to_own_functions
-    from splitbrain.harness.judge.windows import Terms, build_terms
+    from splitbrain.harness.judge.windows import Terms
     from splitbrain.harness.run.evidence import list_requirements
     from splitbrain.harness.run.final_phase import Converging
     from splitbrain.harness.systems import Replicated
+    from splitbrain.harness.terms import build_terms
     from splitbrain.nemesis.long_faults import compute_min_time_limit
 
     roles = test.options.roles

@@ -17,10 +17,10 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Generic, Literal, Protocol, TypeVar
 
+from splitbrain.harness.records.world_traits import get_built_in_traits
 from splitbrain.harness.store import FAILED, KEPT, Outcome
 from splitbrain.harness.store.night import EntryRecord, RunRecord
 from splitbrain.harness.store.repeats import ControlResult, FaultSet, Repeats
-from splitbrain.harness.worlds.catalogue import get_world_traits
 
 RerunResult = Literal["failed", "passed", "no verdict"]
 """What one rerun says about one failure."""
@@ -65,7 +65,7 @@ def count_repeats(entry: EntryRecord, symptom: str) -> tuple[Repeats, RunRecord 
         fault_count=entry.fault_count,
         without_faults=judge_control(controls[-1], symptom) if controls else "not run",
         is_out_of_time=symptom in entry.unfinished_causes,
-        is_simulated=get_world_traits(entry.world).is_simulated,
+        is_simulated=get_built_in_traits(entry.world).is_simulated,
     )
     runs = [(run, FaultSet(size=0, key="control")) for run in controls if has_symptom(run, symptom)]
     runs += [(run, run.faults) for run in entry.trial_runs[1:] if run.faults]

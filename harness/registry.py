@@ -27,9 +27,9 @@ from splitbrain.harness.faults.names import suggest_kind
 from splitbrain.harness.records.known import KnownResult
 from splitbrain.harness.records.log_patterns import LogPatterns
 from splitbrain.harness.records.raft_logs import COMMON_PATTERNS
+from splitbrain.harness.records.system_files import is_system_file
 from splitbrain.harness.systems import System, declared
 from splitbrain.harness.systems.abilities import Maintainable
-from splitbrain.harness.systems.described import is_system_file
 from splitbrain.harness.systems.finding_rules import get_finding_rules
 from splitbrain.harness.worlds import World
 from splitbrain.harness.worlds.catalogue import WORLDS as WORLDS

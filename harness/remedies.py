@@ -13,6 +13,7 @@ import shlex
 import shutil
 import subprocess
 import sys
+from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import cache
 from importlib.util import find_spec
@@ -260,3 +261,18 @@ def suggest_docker_group() -> str:
     if detect_machine().is_container:
         return "start this container with --group-add and the number of the socket's group"
     return "join its group (sudo usermod -aG docker $USER, and log in again), or run a rootless engine"
+
+
+def describe_missing_dependency(programs: Mapping[str, str], packages: Mapping[str, str]) -> str | None:
+    """Return how to install the first missing dependency, or None if all are installed.
+
+    `programs` maps each program to its Debian package, and `packages` maps each Python module to its PyPI
+    name.
+    """
+    for program, package in programs.items():
+        if shutil.which(program) is None:
+            return f"{program} is not installed: {suggest_package_install(package)}"
+    for module, package in packages.items():
+        if find_spec(module) is None:
+            return f"the library {package} is not installed: {suggest_python_install(package)}"
+    return None

@@ -14,6 +14,7 @@ from splitbrain.nemesis.goroutine import build_goroutine_package
 from splitbrain.nemesis.maintenance import build_maintenance_package
 from splitbrain.nemesis.membership import build_membership_package
 from splitbrain.nemesis.network import build_network_package
+from splitbrain.nemesis.node_faults import find_action
 from splitbrain.nemesis.partition import build_partition_package
 from splitbrain.nemesis.pause import build_pause_package
 from splitbrain.nemesis.request import build_request_package
@@ -79,5 +80,5 @@ def list_all_factories() -> Mapping[str, Factory]:
 
 
 def _list_simple_factories(is_wanted: Callable[[FaultKind], bool]) -> dict[str, Factory]:
-    simple = (kind for kind in KINDS.values() if kind.inject is not None)
+    simple = (kind for kind in KINDS.values() if find_action(kind))
     return {kind.name: partial(build_simple_package, kind) for kind in simple if is_wanted(kind)}

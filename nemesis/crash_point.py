@@ -17,7 +17,6 @@ from random import Random
 from typing import Any
 
 from splitbrain.harness.errors import describe_exception
-from splitbrain.harness.faults.kinds.losses import collect_losses
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.systems import try_fetch_leader
 from splitbrain.harness.test import Environment, Package
@@ -25,6 +24,7 @@ from splitbrain.harness.worlds import Cluster, InjectionError, SetupError
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.effects import restart_nodes
 from splitbrain.nemesis.factory import build_package_of_kind
+from splitbrain.nemesis.node_faults import collect_losses
 from splitbrain.nemesis.schedule import FaultTiming, schedule_faults
 
 RECORDS = ("vote", "term", "entries", "snapshot")

@@ -7,7 +7,7 @@ import re
 from typing import Any, get_args, get_type_hints
 
 from splitbrain.harness.faults.kinds import NETWORK
-from splitbrain.harness.worlds.shapes import PROTOCOLS, Shape
+from splitbrain.harness.faults.shape import PROTOCOLS, Shape
 from splitbrain.nemesis import values
 
 _CHOICES = {"links": get_args(values.Links), "protocol": (*PROTOCOLS,)}

@@ -21,14 +21,14 @@ import msgspec
 
 from splitbrain.harness.faults.kinds import REQUEST
 from splitbrain.harness.faults.places import note_places
-from splitbrain.harness.faults.requests import ACTIONS, ALL_ACTIONS, ERROR, KILL_CALLER, RequestPlace
+from splitbrain.harness.faults.requests import ACTIONS, ALL_ACTIONS, CLIENT, ERROR, KILL_CALLER, RequestPlace
 from splitbrain.harness.faults.survival import Survival
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.records.options import Roles
 from splitbrain.harness.test import Environment, Package
 from splitbrain.harness.worlds import Link, make_unsupported_error
 from splitbrain.harness.worlds.capabilities import REQUEST_FAULTS
-from splitbrain.harness.worlds.cluster import CLIENT, CallWatchingCluster
+from splitbrain.harness.worlds.cluster import CallWatchingCluster
 from splitbrain.harness.worlds.links.refusals import ERRORS
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.effects import restart_nodes

@@ -1,8 +1,8 @@
 """The nemesis and the schedule of every simple kind of fault, such as `kill`, `power` and `terminate`.
 
-A simple kind says only what to do to some nodes (`FaultKind.inject`). It takes the targets and the sequences
-of `kill`. A graceful stop is part of a rolling deployment: a node that listened on the system's port gets
-time to do so again, before the next one is stopped.
+A simple kind says only what to do to some nodes (`node_faults.find_action`). It takes the targets and the
+sequences of `kill`. A graceful stop is part of a rolling deployment: a node that listened on the system's
+port gets time to do so again, before the next one is stopped.
 
 The kills, pauses and cuts that a kind declares join the active faults, so that no other fault's heal undoes
 them.
@@ -30,6 +30,7 @@ from splitbrain.harness.worlds.fast_loop import convert_real_to_loop_seconds
 from splitbrain.harness.worlds.instants import VirtualTimeLoop
 from splitbrain.nemesis import effects, targets
 from splitbrain.nemesis.factory import build_package_of_kind
+from splitbrain.nemesis.node_faults import find_action
 from splitbrain.nemesis.schedule import (
     SEVERAL_DATACENTERS,
     FaultTiming,
@@ -77,8 +78,9 @@ class SimpleNemesis:
         if kind.kills:
             await _await_spawns(environment, nodes)
             await effects.add_effect(environment, fault, Effect(down=frozenset(nodes)))
-        assert kind.inject is not None
-        fields = _to_fields(await kind.inject(environment, nodes if kind.kills or kind.cuts else new))
+        inject = find_action(kind)
+        assert inject is not None
+        fields = _to_fields(await inject(environment, nodes if kind.kills or kind.cuts else new))
         if kind.pauses:
             await effects.add_effect(environment, fault, Effect(paused=frozenset(nodes)))
         if kind.cuts:

@@ -12,7 +12,6 @@ from collections.abc import Sequence
 from random import Random
 from typing import Any
 
-from splitbrain.harness.faults.kinds.terminate import stop_gracefully
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.store import redaction
 from splitbrain.harness.systems import Options
@@ -21,6 +20,7 @@ from splitbrain.harness.test import Environment, Package
 from splitbrain.harness.worlds import InjectionError, SetupError
 from splitbrain.nemesis import effects, targets
 from splitbrain.nemesis.factory import build_package_of_kind
+from splitbrain.nemesis.node_faults import stop_gracefully
 from splitbrain.nemesis.schedule import FaultTiming, schedule_faults
 
 _GRACE_SECONDS = 10.0

@@ -40,8 +40,9 @@ from splitbrain.harness.generator import (
     fill_in_process_and_time,
 )
 from splitbrain.harness.history import UNSUPPORTED, History, Op
-from splitbrain.harness.judge.windows import build_terms, list_windows
+from splitbrain.harness.judge.windows import list_windows
 from splitbrain.harness.systems.clients import KV, MISMATCH, NOT_SENT, Deleting, Refused
+from splitbrain.harness.terms import build_terms
 from splitbrain.harness.test import SINGLE_KEYS, Anomaly, Checker, Client, OnlineChecker, Test, Workload
 from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster

@@ -28,6 +28,7 @@ from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
 from splitbrain.harness.faults.timeline import AWAIT_MOMENT, is_fault_start, parse_fault_name
 from splitbrain.harness.generator import Operation, nanoseconds
 from splitbrain.harness.history import History
+from splitbrain.harness.records.node_files import JOURNAL
 from splitbrain.harness.runner import Run
 from splitbrain.harness.scenarios.recording import record_faults
 from splitbrain.harness.test import Environment, Nemesis
@@ -179,7 +180,7 @@ class AimedCrashes:
         point = self._point._replace(losses=None)
         (home / "data").rmdir()
         with (
-            (home / journal.FILE).open("rb") as stream,
+            (home / JOURNAL).open("rb") as stream,
             closing(RebuiltDisk(journal.read_records(stream), home.parent)) as disk,
         ):
             disk.advance(time_ns)

@@ -9,7 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from splitbrain.harness.worlds.disk import journal
+from splitbrain.harness.records.node_files import JOURNAL
 from splitbrain.harness.worlds.disk.filesystem import REMOVED_DIRECTORY
 
 _APPENDS_MAX = 8
@@ -18,7 +18,7 @@ _VERSIONS_MAX = 10_000
 _HOME_BYTES_MAX = 8 << 20
 """The limit of all recorded versions of the files beside one node's `data`."""
 _HOME_FILES_MAX = 200
-NOT_OF_THE_SYSTEM = {"data", "log", "places.jsonl", "assertions", REMOVED_DIRECTORY, journal.FILE}
+NOT_OF_THE_SYSTEM = {"data", "log", "places.jsonl", "assertions", REMOVED_DIRECTORY, JOURNAL}
 
 
 class HomeFile(NamedTuple):

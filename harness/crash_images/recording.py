@@ -40,6 +40,7 @@ from splitbrain.harness.faults.operations import list_fault_operations
 from splitbrain.harness.faults.survival import Survival
 from splitbrain.harness.generator import Source
 from splitbrain.harness.history import History
+from splitbrain.harness.records.node_files import JOURNAL
 from splitbrain.harness.run.exits import read_start_lines
 from splitbrain.harness.runner import CheckedRun
 from splitbrain.harness.store import TestRecord
@@ -113,7 +114,7 @@ class Recording:
         return self.zero_ns <= time_ns <= self.end_ns and not (begun and time_ns < self.gaps[begun - 1][1])
 
     def read_journal(self, node: str, *, marks_mapped: bool = False) -> Iterator[journal.Record]:
-        with (self.directory / "nodes" / node / journal.FILE).open("rb") as stream:
+        with (self.directory / "nodes" / node / JOURNAL).open("rb") as stream:
             yield from journal.read_records(stream, marks_mapped=marks_mapped)
 
     @contextmanager

@@ -17,6 +17,9 @@ ACTIONS: Mapping[str, str] = {
 ERROR = "error"
 ALL_ACTIONS: Mapping[str, str] = {**ACTIONS, ERROR: "{} was refused with an error"}
 
+CLIENT = "client"
+"""The caller's name for the connections of a client library."""
+
 _HOUSEKEEPING = re.compile(r"STARTUP|HELLO|AUTH|CLIENT|INFO|PING|QUIT|gRPC /grpc\..*")
 _READ = re.compile(
     r"([HM]?GET(ALL)?|HEAD|EXISTS|SELECT|SHOW|BEGIN|START|MULTI|PREPARE|turn)\b"

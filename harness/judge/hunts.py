@@ -26,6 +26,7 @@ from typing import Literal, NamedTuple
 
 from splitbrain.harness.judge.cells import judge_cell
 from splitbrain.harness.judge.reasons import Reason, combine_reasons
+from splitbrain.harness.records.system_files import is_system_file
 from splitbrain.harness.store import FAILED, KEPT, Outcome
 from splitbrain.harness.store.checklist import Cell
 from splitbrain.harness.store.night import (
@@ -37,7 +38,6 @@ from splitbrain.harness.store.night import (
     RunRecord,
 )
 from splitbrain.harness.store.records import UNCONFIRMED
-from splitbrain.harness.systems.described import is_system_file
 
 REPEATS_MIN = 2
 _MIXED_REPEATS_MIN = 4

@@ -33,7 +33,6 @@ from splitbrain.harness.judge.outages import SURVIVES
 from splitbrain.harness.judge.weakening import Loss, Reads
 from splitbrain.harness.records.options import Roles
 from splitbrain.harness.records.promises import Exemption, Promise
-from splitbrain.harness.systems import Options, System
 
 UNLESS = "unless"
 
@@ -83,22 +82,6 @@ class Window:
 
     def __str__(self) -> str:
         return f"the fault {self.fault.kind} at {self.begin_ns / 1e9:.1f} s"
-
-
-def build_terms(promise: Promise | None, system: System, options: Options) -> Terms:
-    """Return all that the system has declared about the limits of its promise."""
-    if promise is None:
-        return Terms(options.nodes, options.roles)
-    return Terms(
-        options.nodes,
-        options.roles,
-        given=promise.given,
-        unless=promise.unless,
-        durable_reads=promise.durable_reads,
-        reads=get_required_reads(promise),
-        failover_seconds=system.get_fault_duration_seconds(options),
-        recovery_seconds=system.get_max_recovery_seconds(options),
-    )
 
 
 def get_required_reads(promise: Promise) -> Reads:

@@ -10,9 +10,9 @@ import msgspec
 from splitbrain.harness import registry
 from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.faults.plan import FaultPlan, NemesisError
+from splitbrain.harness.records.system_files import is_system_file
 from splitbrain.harness.store.spec import Spec
 from splitbrain.harness.systems.abilities import VariesJoining
-from splitbrain.harness.systems.described import is_system_file
 
 
 def add_join_settings(spec: Spec) -> Spec:

@@ -23,9 +23,7 @@ def parse_count(text: str) -> int:
 
 def parse_speed(text: str) -> int:
     """Parse a whole number from 1 to `SPEED_MAX`."""
-    from splitbrain.harness.worlds.skew import (
-        SPEED_MAX,  # imported late: pytest loads this module at its start
-    )
+    from splitbrain.harness.records.options import SPEED_MAX
 
     with suppress(ValueError):
         if 1 <= int(text) <= SPEED_MAX:

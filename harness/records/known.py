@@ -17,13 +17,9 @@ A run of the survey can fail for a reason that it was not meant to test. These c
 
 from __future__ import annotations
 
-import shutil
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
-from importlib.util import find_spec
 from typing import TYPE_CHECKING, Literal, Protocol
-
-from splitbrain.harness import remedies
 
 if TYPE_CHECKING:  # clients import adapters on hosts that have only the standard library
     from splitbrain.harness.verdict import Verdict
@@ -65,18 +61,3 @@ class KnownResult:
         """
         texts = [results.summary, *(one.summary for verdict in results.verdicts for one in verdict.evidence)]
         return results.outcome == self.expected and any(self.shown.lower() in one.lower() for one in texts)
-
-
-def describe_missing_dependency(programs: Mapping[str, str], packages: Mapping[str, str]) -> str | None:
-    """Return how to install the first missing dependency, or None if all are installed.
-
-    `programs` maps each program to its Debian package, and `packages` maps each Python module to its PyPI
-    name.
-    """
-    for program, package in programs.items():
-        if shutil.which(program) is None:
-            return f"{program} is not installed: {remedies.suggest_package_install(package)}"
-    for module, package in packages.items():
-        if find_spec(module) is None:
-            return f"the library {package} is not installed: {remedies.suggest_python_install(package)}"
-    return None

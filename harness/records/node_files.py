@@ -1,6 +1,7 @@
-"""Keeps a node's log within `limits.LOG`, so that a flood of output does not fill the disk.
+"""The files in a node's home directory that are read after the run.
 
-A log over the limit loses its middle. Its start shows how the node came up, and its end why the node ended.
+A log over `limits.LOG` loses its middle, so that a flood of output does not fill the disk. Its start shows
+how the node came up, and its end why the node ended.
 """
 
 from __future__ import annotations
@@ -10,6 +11,12 @@ from contextlib import suppress
 from pathlib import Path
 
 from splitbrain.harness import limits
+
+FIXED_HOMES_PATH = "/run/splitbrain-nodes"
+"""Where a system file's nodes see their homes, and all nodes do if another run will use their files."""
+
+JOURNAL = "disk.journal"
+"""The record of a faulty disk's writes, in the node's home directory."""
 
 MARKER = "log.cut"
 """An empty file beside a log that was cut."""

@@ -9,13 +9,16 @@ from dataclasses import dataclass, field, replace
 from itertools import permutations
 from typing import TYPE_CHECKING, Literal
 
+from splitbrain.harness.faults.shape import Link, Shape
 from splitbrain.harness.records.availability import AvailabilityPromise
-from splitbrain.harness.worlds import Link, Shape
 
 if TYPE_CHECKING:  # clients import this module on hosts that have only the standard library
     pass
 
 Reads = Literal["consistent", "default", "stale"]
+
+SPEED_MAX = 50
+"""The largest speed factor. A host's uptime, times the factor, must fit into 63 bits of nanoseconds."""
 
 
 @dataclass(frozen=True, slots=True)

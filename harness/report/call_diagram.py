@@ -10,12 +10,11 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Literal, NamedTuple
 
-from splitbrain.harness.faults.requests import ALL_ACTIONS, shorten_request_name
+from splitbrain.harness.faults.requests import ALL_ACTIONS, CLIENT, shorten_request_name
 from splitbrain.harness.report.fault_spans import FaultSpan
 from splitbrain.harness.report.formatting import format_seconds
 from splitbrain.harness.report.operation_table import OperationRow
 from splitbrain.harness.store.calls import Call
-from splitbrain.harness.worlds.cluster import CLIENT
 
 CALLS_MAX = 10
 FOLLOWED_CALLS_MAX = 20

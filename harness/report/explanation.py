@@ -26,6 +26,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from splitbrain.harness.history import Op
+from splitbrain.harness.records.system_files import is_system_file
 from splitbrain.harness.registry import find_adapter_class
 from splitbrain.harness.report import (
     call_diagram,
@@ -44,7 +45,6 @@ from splitbrain.harness.report.roles import DEPOSED, LEADER, RoleTimeline
 from splitbrain.harness.report.run_files import StoredRun
 from splitbrain.harness.store.protocol_trace import ProtocolEvent
 from splitbrain.harness.systems.declared import get_leadership
-from splitbrain.harness.systems.described import is_system_file
 from splitbrain.harness.systems.leadership import Leadership
 from splitbrain.harness.terminal import make_printable
 

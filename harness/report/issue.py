@@ -20,6 +20,7 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.harness.log_errors.record import LoggedError
+from splitbrain.harness.records.node_files import FIXED_HOMES_PATH
 from splitbrain.harness.report import pages, run_files
 from splitbrain.harness.report.expectations import describe_load
 from splitbrain.harness.report.formatting import format_seconds, pluralize
@@ -49,7 +50,6 @@ from splitbrain.harness.store.software_versions import CHECKOUT
 from splitbrain.harness.store.upgrade.failure_names import list_matching_keys
 from splitbrain.harness.store.variants import read_variants, write_variants
 from splitbrain.harness.verdict import ADVICE
-from splitbrain.harness.worlds.capabilities import FIXED_HOMES_PATH
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
 _LENGTH_MAX = 55_000

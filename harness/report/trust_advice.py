@@ -6,9 +6,9 @@ import shlex
 from pathlib import Path
 
 from splitbrain.harness import store
+from splitbrain.harness.records.system_files import is_system_file
 from splitbrain.harness.store import StoreError
 from splitbrain.harness.store.run_directory import CRASH_IMAGE
-from splitbrain.harness.systems.described import is_system_file
 
 TRUST_ADVICE = " (if you made this run or trust its commands and settings, add --trust)"
 """The store may be a stranger's, so the command that is copied does not have the option."""

@@ -10,6 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from splitbrain.harness import store
+from splitbrain.harness.records.node_files import FIXED_HOMES_PATH
 from splitbrain.harness.run.named_files import SETUP_SUFFIXES, SOURCE_SUFFIXES, collect_named_files
 from splitbrain.harness.secrecy import Secrets
 from splitbrain.harness.secrecy.code import hide_in_code
@@ -23,7 +24,6 @@ from splitbrain.harness.systems.described.system import DescribedSystem
 from splitbrain.harness.test import Test
 from splitbrain.harness.workload_profile import get_profile
 from splitbrain.harness.worlds import Cluster, SetupError
-from splitbrain.harness.worlds.capabilities import FIXED_HOMES_PATH
 from splitbrain.harness.worlds.real.launches import FILE_BYTES_MAX, Launch, LaunchLog
 from splitbrain.harness.worlds.services import SupervisingCluster
 

@@ -35,6 +35,7 @@ from splitbrain.harness.faults.plan import FaultPlan, NemesisError
 from splitbrain.harness.faults.plan_text import parse_plan
 from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.records.known import KnownResult
+from splitbrain.harness.records.world_traits import get_built_in_traits
 from splitbrain.harness.secrecy import Secrets
 from splitbrain.harness.store import Outcome, StoreError, file_locks, formats, paths, redaction
 from splitbrain.harness.store.checklist import Cell, ChecklistRecord
@@ -44,7 +45,6 @@ from splitbrain.harness.store.ownership import is_night
 from splitbrain.harness.store.records import FailureRecord
 from splitbrain.harness.store.repeats import FaultSet
 from splitbrain.harness.store.standings import KeptRecord, Standing, count_outcome, is_open
-from splitbrain.harness.worlds.catalogue import get_world_traits
 
 FOLDER = "nights"
 """The store's subdirectory for nights."""
@@ -515,7 +515,7 @@ def find_missing_world(records: Sequence[NightRecord]) -> EntryRecord | None:
     The simulated runs of such a night must not pass for the real ones that its plan asks for.
     """
     entries = [entry for record in records for entry in record.entries]
-    if any(entry.outcomes and get_world_traits(entry.world).has_processes for entry in entries):
+    if any(entry.outcomes and get_built_in_traits(entry.world).has_processes for entry in entries):
         return None
     return next((entry for entry in entries if entry.reason_code == NO_WORLD), None)
 

@@ -10,11 +10,11 @@ import msgspec
 
 from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.records.options import Options, Roles
+from splitbrain.harness.records.promises import MembershipBounds, Promise
 from splitbrain.harness.store import formats
 from splitbrain.harness.store.exits import ExitRecord
 from splitbrain.harness.store.spec import Spec
 from splitbrain.harness.store.standings import Standing, count_outcome, is_open
-from splitbrain.harness.systems import MembershipBounds, Promise
 from splitbrain.harness.verdict import Excuse, Verdict
 
 Outcome = Literal[

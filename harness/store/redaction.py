@@ -17,6 +17,7 @@ from typing import TypeVar
 
 import msgspec
 
+from splitbrain.harness.records.options import Options
 from splitbrain.harness.secrecy import Secrets, context
 from splitbrain.harness.secrecy.context import HIDDEN as HIDDEN
 from splitbrain.harness.secrecy.context import list_secrets as list_secrets
@@ -27,7 +28,6 @@ from splitbrain.harness.store import formats, paths
 from splitbrain.harness.store.records import TestRecord
 from splitbrain.harness.store.spec import BaseSpec
 from splitbrain.harness.store.upgrade import upgrade
-from splitbrain.harness.systems import Options
 
 CONFIG_SUFFIXES = frozenset(
     ".json .yaml .yml .toml .conf .config .cnf .cfg .ini .properties .hcl .xml".split()  # noqa: SIM905

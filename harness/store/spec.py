@@ -17,8 +17,7 @@ import msgspec
 
 from splitbrain.harness.faults.plan import FaultPlan
 from splitbrain.harness.faults.plan_text import parse_plan
-from splitbrain.harness.systems import Options, Reads
-from splitbrain.harness.worlds.skew import SPEED_MAX
+from splitbrain.harness.records.options import SPEED_MAX, Options, Reads
 
 
 class Origin(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, repr_omit_defaults=True):

@@ -6,10 +6,10 @@ from contextlib import suppress
 from pathlib import Path
 
 from splitbrain.harness.faults.plan import NemesisError
+from splitbrain.harness.records.node_files import JOURNAL
 from splitbrain.harness.store import ownership
 from splitbrain.harness.store.records import ProblemRecord
 from splitbrain.harness.store.run_directory import LOCK, UNFINISHED, read_test_record
-from splitbrain.harness.worlds.disk import journal
 
 IMAGE_SCRATCH = "images-"
 """The prefix of the temporary directories for crash images, in a run's directory."""
@@ -38,7 +38,7 @@ def list_scratch_files(directory: Path) -> list[Path]:
     """Return what only the run's crash images or its shrinking needed. No symbolic link is followed."""
     found = [path for pattern in ownership.RUN_SCRATCH for path in directory.glob(f"{pattern}/")]
     found = [path for path in found if not ownership.is_foreign_scratch(path)]
-    found += [path for home in ownership.list_node_directories(directory) for path in home.glob(journal.FILE)]
+    found += [path for home in ownership.list_node_directories(directory) for path in home.glob(JOURNAL)]
     return [path for path in found if path.resolve() == directory.resolve() / path.relative_to(directory)]
 
 

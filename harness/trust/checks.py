@@ -12,8 +12,8 @@ from splitbrain.harness.faults.kinds import FaultKind
 from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.faults.plan_files import is_plan_file
 from splitbrain.harness.faults.plan_text import parse_plan
+from splitbrain.harness.records.system_files import is_system_file
 from splitbrain.harness.systems import System, is_setting
-from splitbrain.harness.systems.described import is_system_file
 from splitbrain.harness.test import Workload
 from splitbrain.harness.trust import modules, search_path, settings
 from splitbrain.harness.worlds import World

@@ -14,9 +14,10 @@ Rules
 """
 
 from splitbrain.harness.errors import ClientError
+from splitbrain.harness.faults.shape import Link, Shape
+from splitbrain.harness.records.world_traits import WorldTraits
 from splitbrain.harness.worlds.base_cluster import BaseCluster, make_unsupported_error
 from splitbrain.harness.worlds.capabilities import CAPABILITIES
-from splitbrain.harness.worlds.catalogue import WorldTraits
 from splitbrain.harness.worlds.cluster import (
     ASSERTIONS_VARIABLE,
     DEFAULT_PACKAGES,
@@ -30,12 +31,11 @@ from splitbrain.harness.worlds.cluster import (
     DiskCondition,
     Exit,
     FaultVerifyingCluster,
-    Link,
     SyscallFaultCluster,
 )
 from splitbrain.harness.worlds.errors import InjectionError, SetupError, WorldError
 from splitbrain.harness.worlds.resources import NO_LIMITS, ResourceLimits
-from splitbrain.harness.worlds.shapes import ORDINARY, Shape
+from splitbrain.harness.worlds.shapes import ORDINARY
 from splitbrain.harness.worlds.skew import NO_SKEW, Skew
 from splitbrain.harness.worlds.world import (
     CleanableWorld,

@@ -6,11 +6,11 @@ import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, cast
 
+from splitbrain.harness.faults.shape import Link, Shape
 from splitbrain.harness.worlds.capabilities import CAPABILITIES
-from splitbrain.harness.worlds.cluster import Cluster, CrashStep, DiskCondition, Link
+from splitbrain.harness.worlds.cluster import Cluster, CrashStep, DiskCondition
 from splitbrain.harness.worlds.errors import InjectionError, SetupError
 from splitbrain.harness.worlds.resources import ResourceLimits
-from splitbrain.harness.worlds.shapes import Shape
 from splitbrain.harness.worlds.skew import Skew
 
 

@@ -9,8 +9,6 @@ REQUEST_FAULTS = "request faults"
 SILENT_KILL = "silent kill"
 NEW_ADDRESS = "new address"
 DISK_JOURNAL = "disk journal"
-FIXED_HOMES_PATH = "/run/splitbrain-nodes"
-"""Where a system file's nodes see their homes, and all nodes do if another run will use their files."""
 FIXED_HOMES = "fixed homes"
 """Asks `netns` to give each node the same home directory in every run. `DISK_JOURNAL` implies it."""
 

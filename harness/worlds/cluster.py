@@ -8,17 +8,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, Protocol, runtime_checkable
 
 from splitbrain.harness.faults.file_calls import FileCallCount, SyscallFault
+from splitbrain.harness.faults.shape import Link, Shape
 from splitbrain.harness.worlds.errors import SetupError
 from splitbrain.harness.worlds.resources import ResourceLimits
-from splitbrain.harness.worlds.shapes import Shape
 from splitbrain.harness.worlds.skew import Skew
 
 if TYPE_CHECKING:
     import asyncio  # not imported at run time, because every node's init imports this module
 
-
-Link = tuple[str, str]
-"""A directed link between two nodes: (sender, receiver)."""
 
 ASSERTIONS_VARIABLE = "ANTITHESIS_SDK_LOCAL_OUTPUT"
 """The environment variable that names the file into which an Antithesis SDK writes its assertions."""
@@ -521,10 +518,6 @@ class SyscallFaultCluster(Protocol):
         here, and leaves the restart to that code.
         """
         ...
-
-
-CLIENT = "client"
-"""The caller's name for the connections of a client library."""
 
 
 @runtime_checkable

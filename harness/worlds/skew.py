@@ -7,9 +7,6 @@ from dataclasses import dataclass
 OFFSET_SECONDS_MAX = 1e9
 """The largest clock offset in either direction: about 30 years."""
 
-SPEED_MAX = 50
-"""The largest speed factor. A host's uptime, times the factor, must fit into 63 bits of nanoseconds."""
-
 
 @dataclass(frozen=True, slots=True)
 class Skew:

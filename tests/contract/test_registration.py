@@ -1,4 +1,4 @@
-"""Adds faults and a workload to a copy of the package, each with one file and one line, and uses them."""
+"""Adds faults and a workload to a copy of the package, registers them, and uses them."""
 
 import json
 import os
@@ -18,15 +18,17 @@ from tests.support.privileges import require_real_processes
 
 EXTENSIONS = Path(__file__).parent / "extensions"
 KIND = """
-from splitbrain.harness.faults.kinds.base import FaultKind, act_on_each
+from splitbrain.harness.faults.kinds.base import FaultKind
 
 
 async def freeze(context, nodes):
-    await act_on_each(nodes, context.cluster.pause)
+    for node in nodes:
+        await context.cluster.pause(node)
 
 
 async def thaw(context, nodes):
-    await act_on_each(nodes, context.cluster.resume)
+    for node in nodes:
+        await context.cluster.resume(node)
 
 
 KIND = FaultKind("freeze", needs=frozenset({"pause"}), inject=freeze, heal=thaw, noun="deep freeze")
@@ -73,7 +75,10 @@ def run(tmp_path):
     shutil.copytree(ROOT / "workloads", workloads)
     shutil.copy(EXTENSIONS / "once.py", workloads)
     replace_in(workloads / "__init__.py", '"echo":', '"once": "splitbrain.workloads.once:Once", "echo":')
-    replace_in(kinds / "catalogue.py", '"terminate",', '"terminate", "freeze", "reset", "deaf", "reboot",')
+    for name in ("freeze", "reset", "deaf", "reboot"):
+        imported = f"from splitbrain.harness.faults.kinds import {name}"
+        replace_in(kinds / "catalogue.py", "STARTUP_KINDS =", f"{imported}\nSTARTUP_KINDS =")
+        replace_in(kinds / "catalogue.py", "TERMINATE, ", f"TERMINATE, {name}.KIND, ")
 
     def run(*command):
         environment = {**os.environ, "PYTHONPATH": str(tmp_path)}

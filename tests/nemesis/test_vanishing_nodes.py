@@ -25,6 +25,7 @@ from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds.capabilities import SILENT_KILL
 from splitbrain.harness.worlds.netns import cluster as netns
 from splitbrain.harness.worlds.real.disk_faults import PLUG_CAPABILITIES
+from splitbrain.nemesis.node_faults import find_action
 from splitbrain.nemesis.simple import SimpleNemesis
 from splitbrain.nemesis.targets import spare_nodes
 from tests.support import pushed_jobs
@@ -148,7 +149,7 @@ def test_a_power_cut_of_a_killed_node_does_not_claim_its_connections(tmp_path):
         try:
             await cluster.start("n1", ["sleep", "600"], {})
             await cluster.kill("n1")
-            return await POWER.inject(SimpleNamespace(cluster=cluster), ["n1"])
+            return await find_action(POWER)(SimpleNamespace(cluster=cluster), ["n1"])
         finally:
             await cluster.close()
 

@@ -68,13 +68,12 @@ from splitbrain.harness.faults.plan import (
     Trigger,
 )
 from splitbrain.harness.faults.plan_text import format_plan, parse_place, parse_plan
-from splitbrain.harness.faults.requests import KILL_CALLER, RequestPlace
+from splitbrain.harness.faults.requests import CLIENT, KILL_CALLER, RequestPlace
 from splitbrain.harness.options import WrongOption, resolve
 from splitbrain.harness.store import FAILED, KEPT, StoreError, places
 from splitbrain.harness.store.night import EntryRecord, NightRecord, PlaceCoverage, read_plan
 from splitbrain.harness.store.places import PlaceRecord, PlaceTable, Route
 from splitbrain.harness.terminal import make_printable
-from splitbrain.harness.worlds.cluster import CLIENT
 from splitbrain.nemesis.sampler import PlanSampler
 
 AIMED = "places"

@@ -40,6 +40,7 @@ from splitbrain.harness.options import (
     validate,
 )
 from splitbrain.harness.records.options import map_services
+from splitbrain.harness.records.system_files import is_system_file
 from splitbrain.harness.store.night import EntryRecord
 from splitbrain.harness.store.redaction import redact_setting
 from splitbrain.harness.systems import (
@@ -57,7 +58,6 @@ from splitbrain.harness.systems.declared import (
     list_maintenance_operations,
     list_third_party_nodes,
 )
-from splitbrain.harness.systems.described import is_system_file
 from splitbrain.harness.systems.search import SearchSpace
 from splitbrain.harness.test import Test
 from splitbrain.harness.worlds import World

@@ -14,12 +14,12 @@ from collections.abc import Iterable
 from pathlib import Path
 from random import Random
 
+from splitbrain.harness.records.options import SPEED_MAX
 from splitbrain.harness.run.speed import accelerate_cluster
 from splitbrain.harness.store import FAILED, KEPT
 from splitbrain.harness.store.night import EntryRecord
 from splitbrain.harness.workers import capacity
 from splitbrain.harness.worlds import SetupError, World
-from splitbrain.harness.worlds.skew import SPEED_MAX
 from splitbrain.nemesis.sampler import SLOW_FAILOVER_SECONDS
 
 LONG_FAULT_SECONDS = SLOW_FAILOVER_SECONDS

@@ -7,10 +7,10 @@ from dataclasses import dataclass
 from typing import Literal
 
 from splitbrain.harness.campaigns.index.claims import CLAIMS, SCALE_CLAIM, Claim, is_claim_test
+from splitbrain.harness.records.world_traits import get_built_in_traits
 from splitbrain.harness.report.formatting import Tone
 from splitbrain.harness.store import FAILED
 from splitbrain.harness.store.night import EntryRecord, NightRecord
-from splitbrain.harness.worlds.catalogue import get_world_traits
 
 Status = Literal["held", "test failed", "no verdict", "not tested"]
 """Claims share runs, and a run checks more than its claims, so a failed test need not disprove each."""
@@ -58,7 +58,7 @@ def _judge_claim(claim: Claim, entries: Sequence[EntryRecord]) -> ClaimResult:
         return ClaimResult(claim.sentence, "not tested", own[0].reason or "its run has not finished")
     worst, world = min(runs, key=lambda pair: (pair[0].outcome not in FAILED, pair[0].outcome == "valid"))
     note = claim.test.description
-    if get_world_traits(world).is_simulated:
+    if get_built_in_traits(world).is_simulated:
         note += "; simulated"
     if worst.outcome in FAILED:
         return ClaimResult(claim.sentence, "test failed", note, worst.folder)

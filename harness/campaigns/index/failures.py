@@ -19,6 +19,8 @@ import msgspec
 from splitbrain.harness.confirmation import count_repeats, judge_control
 from splitbrain.harness.judge.losses import is_far_larger
 from splitbrain.harness.log_errors.record import LoggedError
+from splitbrain.harness.records.system_files import is_system_file
+from splitbrain.harness.records.world_traits import get_built_in_traits
 from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.store import FAILED, KEPT
 from splitbrain.harness.store.commands import format_short_command, shorten_path
@@ -36,8 +38,6 @@ from splitbrain.harness.store.repeats import SEED, ControlResult, Repeats
 from splitbrain.harness.store.run_directory import CRASH_IMAGE
 from splitbrain.harness.store.signatures import choose_title
 from splitbrain.harness.store.standings import Standing
-from splitbrain.harness.systems.described import is_system_file
-from splitbrain.harness.worlds.catalogue import get_world_traits
 
 _EXPECTED_FAILURES = 3
 """A suggested replay has time for so many failures at the measured rate, so that its pass is evidence."""
@@ -214,7 +214,7 @@ class FailureGroup:
         best = max(repeats, key=lambda run: hits[run.script] / (tries[run.script] + 1), default=None)
         best = count_repeats(self.example, self.name)[1] or best
         best = best or next(iter(self.example.trial_runs), None)  # a cross-check is a script itself
-        is_simulated = get_world_traits(self.example.world).is_simulated
+        is_simulated = get_built_in_traits(self.example.world).is_simulated
         name = "scenario.json" if is_simulated else FAULT_SCRIPT
         if best is None or not best.script or not (file := root / str(best.folder) / name).exists():
             return None

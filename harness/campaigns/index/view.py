@@ -27,6 +27,8 @@ from splitbrain.harness.campaigns.index.listing import (
 from splitbrain.harness.campaigns.index.nights import NightRuns, StoreSnapshot, UncheckedRun
 from splitbrain.harness.campaigns.index.remarks import Remark, list_remarks
 from splitbrain.harness.judge.nights import NightJudgement, judge_night, list_uncounted_runs
+from splitbrain.harness.records.system_files import is_system_file
+from splitbrain.harness.records.world_traits import get_built_in_traits
 from splitbrain.harness.report.trust_advice import TRUST_ADVICE, advise_on_trust, may_need_trust_flag
 from splitbrain.harness.store import StoreError
 from splitbrain.harness.store import night as record
@@ -35,8 +37,6 @@ from splitbrain.harness.store.commands import shorten_path as shorten_path
 from splitbrain.harness.store.fallback import format_fallback_notices
 from splitbrain.harness.store.kept_tally import KeptTally, tally_kept_failures
 from splitbrain.harness.store.night import SMALL, TEST, NightRecord, RunRecord
-from splitbrain.harness.systems.described import is_system_file
-from splitbrain.harness.worlds.catalogue import get_world_traits
 
 SCENARIO = "scenario.json"
 """The name of the scenario file in the directory of a simulated run."""
@@ -257,7 +257,7 @@ def _suggest_rerun(
     there = [root / run.run for run in runs if (root / run.run).is_dir()]
     there = [folder for folder in there if (folder / "report.html").exists()] or there  # CI publishes these
     replay = group.format_replay_command(root) if group else None
-    if group and get_world_traits(group.example.world).is_simulated:  # its operations can be shrunk too
+    if group and get_built_in_traits(group.example.world).is_simulated:  # its operations can be shrunk too
         there, replay = [root / str(group.smallest_run_directory), *there] if replay else there, None
     if group and replay and not any((folder / TEST).exists() for folder in there):
         advice = TRUST_ADVICE * may_need_trust_flag(root / str(group.example_run_directory))

@@ -18,6 +18,7 @@ from splitbrain.harness.campaigns.index.reasons import format_reason_headline
 from splitbrain.harness.campaigns.index.seed_counts import describe_seed_counts
 from splitbrain.harness.campaigns.index.view import NightView, shorten_path
 from splitbrain.harness.judge.reasons import Reason
+from splitbrain.harness.records.world_traits import get_built_in_traits
 from splitbrain.harness.report.formatting import KNOWN_FAILURE, OUTCOME_NAMES, Tone
 from splitbrain.harness.report.formatting import TONES as TONES
 from splitbrain.harness.report.formatting import pluralize as pluralize
@@ -25,7 +26,6 @@ from splitbrain.harness.store import KEPT, Outcome
 from splitbrain.harness.store.failure_kinds import format_title
 from splitbrain.harness.store.night import OUT_OF_TIME, NightRecord, State
 from splitbrain.harness.store.signatures import choose_title
-from splitbrain.harness.worlds.catalogue import get_world_traits
 
 BADGES: Mapping[Status, str] = {
     "new": "new",
@@ -54,7 +54,7 @@ def build_headline(view: NightView) -> tuple[str, Tone, str]:
     runs, absent, objections = view.runs, view.absent_failures, view.judgement.objections
     word = _describe_objection(view, objections[0]) if objections else _describe_gaps(view)
     if not objections and any(run.fallback for run in runs):
-        is_mixed = any(get_world_traits(run.world).has_processes for run in runs)
+        is_mixed = any(get_built_in_traits(run.world).has_processes for run in runs)
         word += ", but some runs were only simulated" if is_mixed else ", but only in the simulator"
     tone = TONES[view.judgement.outcome]
     if not runs:
@@ -371,7 +371,7 @@ def format_series_label(key: Key) -> str:
 
 def format_system_and_world(system: str, world: str) -> str:
     """Return a phrase such as "etcd in Docker containers"."""
-    return f"{system} {get_world_traits(world).description or f'in the {world} world'}"
+    return f"{system} {get_built_in_traits(world).description or f'in the {world} world'}"
 
 
 def format_tested_versions(night: NightRuns) -> str:

@@ -24,8 +24,8 @@ from splitbrain.harness.campaigns.keeping.borrowed_files import list_borrowed_fi
 from splitbrain.harness.kept import FILE
 from splitbrain.harness.kept.entries import parse_entry, read_entry_text
 from splitbrain.harness.options import WrongOption
+from splitbrain.harness.records.system_files import is_system_file
 from splitbrain.harness.store import ownership
-from splitbrain.harness.systems.described import is_system_file
 from splitbrain.harness.terminal import make_printable
 
 

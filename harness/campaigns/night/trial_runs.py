@@ -34,6 +34,7 @@ from splitbrain.harness.judge.advisory import demote_failures
 from splitbrain.harness.judge.cells import accept_missing_failover
 from splitbrain.harness.judge.losses import count_losses, is_far_larger
 from splitbrain.harness.records.options import Roles
+from splitbrain.harness.records.system_files import is_system_file
 from splitbrain.harness.results import write_results_and_report
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.secrecy.process import hide_recent_secrets
@@ -46,7 +47,6 @@ from splitbrain.harness.store.signatures import (
     list_keys,
     list_workload_symptoms,
 )
-from splitbrain.harness.systems.described import is_system_file
 from splitbrain.harness.systems.waiting import forward_waiting
 from splitbrain.harness.test import Test
 from splitbrain.harness.workers import cutoff

@@ -4,14 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Literal, NamedTuple, Protocol
+from typing import Any, Literal, NamedTuple
 
 from splitbrain.harness.faults.kinds.narration import Narration, quote
-from splitbrain.harness.faults.kinds.record import FaultRecord, Link
+from splitbrain.harness.faults.kinds.record import FaultRecord
+from splitbrain.harness.faults.shape import Link
 from splitbrain.harness.faults.wording import format_nodes
-
-if TYPE_CHECKING:
-    from splitbrain.harness.worlds import Cluster
 
 RestartTiming = Literal["never", "during the operation", "while it lasts"]
 
@@ -48,24 +46,8 @@ class LinkEnds(NamedTuple):
         return sorted(links)
 
 
-class FaultContext(Protocol):
-    """What a simple kind of fault acts on. `harness.test.Environment` implements it."""
-
-    @property
-    def cluster(self) -> Cluster: ...
-
-    def get_grace_seconds(self, node: str) -> float: ...
-
-
-NodeAction = Callable[[FaultContext, Sequence[str]], Awaitable[Mapping[str, Any] | None]]
-"""Acts on some nodes, and returns further fields for the history."""
-
-
-async def act_on_each(nodes: Sequence[str], action: Callable[[str], Awaitable[object]]) -> None:
-    """Perform an action on all the nodes at once."""
-    import asyncio
-
-    await asyncio.gather(*map(action, nodes))
+NodeAction = Callable[[Any, Sequence[str]], Awaitable[Mapping[str, Any] | None]]
+"""Acts on some nodes of a `harness.test.Environment`, and returns further fields for the history."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from importlib import import_module
 from typing import Any
 
 from splitbrain.harness.faults.kinds.base import FaultKind
@@ -18,27 +17,15 @@ from splitbrain.harness.faults.kinds.limits import DESCRIPTORS, MEMORY, PROCESSO
 from splitbrain.harness.faults.kinds.links import NETWORK, PARTITION, NetworkRecord
 from splitbrain.harness.faults.kinds.operators import MAINTENANCE, MEMBERSHIP, UPGRADE
 from splitbrain.harness.faults.kinds.processes import KILL, PAUSE, POWER
+from splitbrain.harness.faults.kinds.readdress import READDRESS
 from splitbrain.harness.faults.kinds.record import FaultRecord, list_fields
+from splitbrain.harness.faults.kinds.terminate import TERMINATE
 from splitbrain.harness.faults.kinds.traps import (
     GOROUTINE,
     REQUEST,
     SYSCALL,
     SYSCALL_ERROR,
 )
-
-_SIMPLE_KINDS = [
-    "terminate",
-    "readdress",
-]
-"""The modules of this package whose `KIND` needs no nemesis of its own."""
-
-
-def _import_simple_kind(module: str) -> FaultKind:
-    kind = getattr(import_module(f"{__package__}.{module}"), "KIND", None)
-    if not (isinstance(kind, FaultKind) and kind.inject):
-        raise TypeError(f"{__package__}.{module} must define KIND = FaultKind(NAME, inject=FUNCTION)")
-    return kind
-
 
 STARTUP_KINDS = (PARTITION, NETWORK, PAUSE, CRASH_POINT, POWER, KILL)
 """The kinds that can hit before the cluster has formed, in the order in which they are healed."""
@@ -49,8 +36,7 @@ KINDS: Mapping[str, FaultKind] = {
         for kind in (
             *(PARTITION, NETWORK, CLOCK, DISK, POWER, CRASH_POINT, KILL, PAUSE),
             *(PROCESSOR, MEMORY, DESCRIPTORS, MEMBERSHIP, MAINTENANCE, UPGRADE, SYSCALL, SYSCALL_ERROR),
-            *(GOROUTINE, REQUEST),
-            *map(_import_simple_kind, _SIMPLE_KINDS),
+            *(GOROUTINE, REQUEST, TERMINATE, READDRESS),
         )
     },
     CRASH_IMAGES.name: CRASH_IMAGES,

@@ -3,20 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Self
+from typing import Any, Self
 
 import msgspec
 
 from splitbrain.harness.faults.kinds.base import FaultKind, LinkEnds
 from splitbrain.harness.faults.kinds.narration import Narration, join_words
-from splitbrain.harness.faults.kinds.record import (
-    FaultRecord,
-    Link,
-)
+from splitbrain.harness.faults.kinds.record import FaultRecord
+from splitbrain.harness.faults.shape import NEEDS, Link, Shape
 from splitbrain.harness.faults.wording import list_sides
-
-if TYPE_CHECKING:
-    from splitbrain.harness.worlds import Shape
 
 DROPPED, SHAPED = "dropped", "shaped"
 
@@ -64,8 +59,6 @@ class NetworkRecord(FaultRecord, frozen=True, kw_only=True):
     @property
     def shape(self) -> Shape:
         """The impairments of each link. Raises ValueError if a foreign value has impossible ones."""
-        from splitbrain.harness.worlds.shapes import NEEDS, Shape
-
         return msgspec.convert({name: self.raw[name] for name in NEEDS if name in self.raw}, Shape)
 
     @property

@@ -2,15 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from collections.abc import Mapping, Sequence
 
 import msgspec
 
 from splitbrain.harness.faults.kinds.narration import Narration, group_nodes, join_clauses, join_words, quote
-
-if TYPE_CHECKING:
-    from splitbrain.harness.worlds import Cluster
 
 LOSSES = "losses"
 
@@ -79,14 +75,3 @@ def describe_losses(nodes: Sequence[str], losses: Mapping[str, DiskLoss]) -> str
         for loss, same in sorted(groups.items(), key=lambda group: not group[0])
     ]
     return f": {join_clauses(clauses)}" if clauses else ""
-
-
-async def collect_losses(cluster: Cluster, nodes: Iterable[str], *, at_crash_points: bool) -> dict[str, Any]:
-    """Return the field `LOSSES` for the history, or no field if the world does not track them."""
-    from splitbrain.harness.worlds.cluster import ClusterWithDiskLosses
-
-    if not isinstance(cluster, ClusterWithDiskLosses):
-        return {}
-    taken = {node: await cluster.take_disk_loss(node, at_crash_points=at_crash_points) for node in nodes}
-    losses = {node: loss for node, loss in taken.items() if loss is not None}
-    return {LOSSES: losses} if losses else {}

@@ -2,42 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from dataclasses import replace
-from typing import Any
 
 import msgspec
 
-from splitbrain.harness.faults.kinds.base import FaultContext, FaultKind, act_on_each
-from splitbrain.harness.faults.kinds.losses import LOSSES, DiskLoss, collect_losses, describe_losses
+from splitbrain.harness.faults.kinds.base import FaultKind
+from splitbrain.harness.faults.kinds.losses import LOSSES, DiskLoss, describe_losses
 from splitbrain.harness.faults.kinds.narration import Narration, join_words
 from splitbrain.harness.faults.kinds.record import (
     FaultRecord,
 )
 from splitbrain.harness.faults.wording import format_duration, format_nodes
-
-
-async def _kill(context: FaultContext, nodes: Sequence[str]) -> None:
-    await act_on_each(nodes, context.cluster.kill)
-
-
-async def _cut_power(context: FaultContext, nodes: Sequence[str]) -> dict[str, Any]:
-    from splitbrain.harness.worlds.cluster import ClusterWithSilentKills
-
-    cluster = context.cluster
-    fields: dict[str, Any] = {}
-    if unwritten := [node for node in nodes if not await cluster.has_written_to_disk(node)]:
-        fields["unwritten"] = unwritten
-    running = [*filter(cluster.is_process_running, nodes)]
-    await act_on_each(nodes, cluster.power_off)
-    if isinstance(cluster, ClusterWithSilentKills):
-        if why := next(filter(None, map(cluster.explain_kept_connections, running)), None):
-            fields["unverified"] = f"the peers may have seen the connections close, because {why}"
-        elif running:  # a node that another fault has killed may have closed its connections
-            fields["forgot_connections"] = True
-        if "power" not in cluster.capabilities:
-            fields["kept_disks"] = True
-    return fields | await collect_losses(cluster, nodes, at_crash_points=False)
 
 
 class KillRecord(FaultRecord, frozen=True, kw_only=True):
@@ -152,7 +128,6 @@ KILL = FaultKind(
     stop_starts="all",
     victims_known=True,
     needs=frozenset({"kill"}),
-    inject=_kill,
     record_type=KillRecord,
     colour="#7f4fbf",
 )
@@ -163,7 +138,6 @@ POWER = replace(
     depends_on_host=True,
     needs=frozenset({"power"}),
     partial_needs=frozenset({"silent kill"}),
-    inject=_cut_power,
     record_type=PowerRecord,
     noun="power cut",
     colour="#8c510a",

@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Any
-
 import msgspec
 
-from splitbrain.harness.faults.kinds.base import FaultContext, FaultKind, act_on_each
+from splitbrain.harness.faults.kinds.base import FaultKind
 from splitbrain.harness.faults.kinds.narration import Narration
 from splitbrain.harness.faults.kinds.record import FaultRecord
 
@@ -40,26 +37,14 @@ class ReaddressRecord(FaultRecord, frozen=True, kw_only=True):
         )
 
 
-async def _move_nodes(context: FaultContext, nodes: Sequence[str]) -> dict[str, Any]:
-    from splitbrain.harness.worlds import make_unsupported_error
-    from splitbrain.harness.worlds.cluster import ClusterWithChangingAddresses
-
-    cluster = context.cluster
-    if not isinstance(cluster, ClusterWithChangingAddresses):
-        raise make_unsupported_error(cluster, *KIND.needs)
-    old = {node: cluster.address(node) for node in nodes}
-    await act_on_each(nodes, cluster.move_to_new_address)
-    return {"addresses": {node: [old[node], cluster.address(node)] for node in nodes}}
-
-
-KIND: FaultKind = FaultKind(
+READDRESS = FaultKind(
     "readdress",
     kills=True,
+    stop_starts="all",
     changes_addresses=True,
     victims_known=False,  # a node that runs again is unreachable until its peers learn its address
     needs=frozenset({"new address"}),
     drawn="on request",
-    inject=_move_nodes,
     record_type=ReaddressRecord,
     noun="new address",
     colour="#2b7a78",

@@ -12,10 +12,10 @@ import msgspec
 
 from splitbrain.harness.faults import wording
 from splitbrain.harness.faults.kinds.narration import Narration
+from splitbrain.harness.faults.shape import Link
 
 _Struct = TypeVar("_Struct", bound=msgspec.Struct)
 
-Link = tuple[str, str]
 Nodes = tuple[str, ...]
 
 SPARED_SERVICES = "spared services"

@@ -2,15 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any
-
-from splitbrain.harness.faults.kinds.base import FaultContext, FaultKind, act_on_each
+from splitbrain.harness.faults.kinds.base import FaultKind
 from splitbrain.harness.faults.kinds.narration import Narration, group_nodes, join_words
-from splitbrain.harness.faults.kinds.record import KILLED, FaultRecord
-
-if TYPE_CHECKING:
-    from splitbrain.harness.worlds import Cluster
+from splitbrain.harness.faults.kinds.record import FaultRecord
 
 
 class TerminateRecord(FaultRecord, frozen=True, kw_only=True):
@@ -37,28 +31,7 @@ class TerminateRecord(FaultRecord, frozen=True, kw_only=True):
         return f"A graceful stop sends the stop signal, and SIGKILL after the grace period ({ends}).{advice}"
 
 
-async def stop_gracefully(cluster: Cluster, node: str, grace: float, fields: dict[str, Any]) -> None:
-    """Stop a node, and add how it exited to the `fields` of a fault's record."""
-    import asyncio
-
-    await cluster.resume(node)  # a paused process does not handle the signal
-    earlier, loop = len(cluster.exits), asyncio.get_running_loop()
-    deadline = loop.time() + grace
-    await cluster.stop(node, grace)
-    fields["exits"] |= {one.node: one.status for one in cluster.exits[earlier:] if one.node == node}
-    if fields["exits"].get(node) == KILLED and round(deadline - loop.time(), 3) > 0:
-        fields.setdefault("killed_in_grace", []).append(node)
-
-
-async def _stop_nodes(context: FaultContext, nodes: Sequence[str]) -> dict[str, Any]:
-    cluster, fields = context.cluster, dict[str, Any](exits={})
-    await act_on_each(
-        nodes, lambda node: stop_gracefully(cluster, node, context.get_grace_seconds(node), fields)
-    )
-    return fields
-
-
-KIND = FaultKind(
+TERMINATE = FaultKind(
     "terminate",
     kills=True,
     is_graceful=True,
@@ -66,7 +39,6 @@ KIND = FaultKind(
     victims_known=False,  # a node may first leave its cluster, so the others need not see it fail
     needs=frozenset({"kill"}),
     drawn="for applications",
-    inject=_stop_nodes,
     record_type=TerminateRecord,
     noun="graceful stop",
     colour="#b05fa0",

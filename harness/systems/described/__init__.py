@@ -20,12 +20,4 @@ another port. Temporal has a job, and a stub that is never killed. Miniflux runs
 policy.
 """
 
-SUFFIX = ".toml"
-
-
 SCRIPT_SUFFIXES = (".js", ".mjs", ".cjs", ".ts", ".py", ".rb", ".php", ".sh", ".exs", ".jar", ".java", ".dll")
-
-
-def is_system_file(name: str) -> bool:
-    """Return whether a value of `--system` names a file, and not an adapter."""
-    return name.lower().endswith(SUFFIX)

@@ -25,8 +25,9 @@ from typing import Any, Literal, NamedTuple
 import msgspec
 
 from splitbrain.harness.history import words
+from splitbrain.harness.records.masks import mask_variables
 from splitbrain.harness.systems.described.redirects import HIDDEN, hide_parameters, split_target
-from splitbrain.harness.systems.support.responses import LENGTH_MAX, mask_variables
+from splitbrain.harness.systems.support.responses import LENGTH_MAX
 
 WORD = re.compile(r"[^\W\d_]{2,}")
 _HARMLESS_WORD = re.compile(

@@ -16,6 +16,7 @@ from functools import partial
 from typing import Any
 
 from splitbrain.harness import limits
+from splitbrain.harness.records.masks import mask_variables
 from splitbrain.harness.systems import Options, System, format_log_tail
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.described.base import DescribedPart
@@ -26,7 +27,7 @@ from splitbrain.harness.systems.readiness import is_running_or_restarting
 from splitbrain.harness.systems.support import client_program
 from splitbrain.harness.systems.support.keys import list_scanned_values
 from splitbrain.harness.systems.support.queries import use_client
-from splitbrain.harness.systems.support.responses import mask_variables, take_response
+from splitbrain.harness.systems.support.responses import take_response
 from splitbrain.harness.systems.waiting import note_waiting
 from splitbrain.harness.workload_profile import find_profile
 from splitbrain.harness.worlds import Cluster, SetupError

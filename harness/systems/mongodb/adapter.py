@@ -22,7 +22,8 @@ from typing import Any
 
 from splitbrain.harness import limits
 from splitbrain.harness.history import VersionedValue
-from splitbrain.harness.records.known import KnownResult, describe_missing_dependency
+from splitbrain.harness.records.known import KnownResult
+from splitbrain.harness.remedies import describe_missing_dependency
 from splitbrain.harness.systems import Exemption, Options, Promise, System, format_log_tail
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.leadership import Leadership

@@ -15,8 +15,9 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness import limits
-from splitbrain.harness.records.known import KnownResult, describe_missing_dependency
+from splitbrain.harness.records.known import KnownResult
 from splitbrain.harness.records.promises import add_scheduling_margin
+from splitbrain.harness.remedies import describe_missing_dependency
 from splitbrain.harness.systems import Exemption, Options, Promise, System, await_nodes
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.leadership import Leadership

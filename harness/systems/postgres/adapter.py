@@ -21,7 +21,8 @@ from typing import Any
 from splitbrain.harness import remedies
 from splitbrain.harness.history import VersionedValue
 from splitbrain.harness.records.availability import AvailabilityPromise
-from splitbrain.harness.records.known import KnownResult, describe_missing_dependency
+from splitbrain.harness.records.known import KnownResult
+from splitbrain.harness.remedies import describe_missing_dependency
 from splitbrain.harness.systems import Exemption, Options, Promise, System
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.leadership import Leadership

@@ -18,7 +18,8 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from splitbrain.harness.records.known import KnownResult, describe_missing_dependency
+from splitbrain.harness.records.known import KnownResult
+from splitbrain.harness.remedies import describe_missing_dependency
 from splitbrain.harness.systems import Exemption, Options, Promise, System, await_nodes
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.rabbitmq import settings as rabbitmq_settings

@@ -16,8 +16,9 @@ from dataclasses import replace
 from functools import cache
 from typing import TYPE_CHECKING, Any
 
-from splitbrain.harness.records.known import KnownResult, describe_missing_dependency
+from splitbrain.harness.records.known import KnownResult
 from splitbrain.harness.records.promises import add_scheduling_margin
+from splitbrain.harness.remedies import describe_missing_dependency
 from splitbrain.harness.systems import Options, Promise, await_nodes
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.redis import admin as redis_admin

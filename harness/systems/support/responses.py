@@ -21,12 +21,6 @@ _SECRET_FIELD = re.compile(
 )
 _SECRET_WORD = re.compile(r"\beyJ[\w-]{8,}\.[\w.-]*|(?<=Bearer )[\w.~+/=-]{8,}|(?<=://)[^\s/@]+(?=@)")
 """A JSON web token, a bearer token, and the login in a URL."""
-_VARIABLE = re.compile(
-    r"(?<![\w+-])(?:[\w+-]*[0-9][\w+-]*|[a-fA-F-]{8,}|(?=[\w+-]*[a-z][A-Z]{2})[\w+-]{8,})(?![\w+-])"
-)
-"""A number, or a word that looks like an ID."""
-_JOINED_VARIABLES = re.compile(r"#(?:[.:/]#)+")
-_REPEATED_VARIABLES = re.compile(r'"?#"?(?:[,:] ?"?#"?)+(?:[,:] ?"?$)?')
 
 _LAST: ContextVar[str | None] = ContextVar("response", default=None)
 _SERVER: ContextVar[str | None] = ContextVar("server", default=None)
@@ -40,11 +34,6 @@ def summarize_response(status: int, text: str) -> str:
     line = " ".join(text[:_SCANNED_MAX].split()).encode(errors="replace").decode()
     line = _SECRET_WORD.sub("(hidden)", _SECRET_FIELD.sub(r"\1\2(hidden)", line))
     return f"{status} {line[:LENGTH_MAX]}".rstrip()
-
-
-def mask_variables(text: str) -> str:
-    """Return the text with "#" in place of each number, time or ID, and of each list of them."""
-    return _REPEATED_VARIABLES.sub("#,#", _JOINED_VARIABLES.sub("#", _VARIABLE.sub("#", text)))
 
 
 def note_response(status: int, text: str) -> None:

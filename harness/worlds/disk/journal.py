@@ -24,8 +24,6 @@ from typing import Any, NamedTuple
 
 from splitbrain.harness.worlds.disk import backing
 
-FILE = "disk.journal"
-"""The journal's name in the node's home directory."""
 BYTES_MAX = 256 << 20
 
 _HEADER = struct.Struct("<BqQqII")

@@ -35,6 +35,7 @@ from queue import SimpleQueue
 from random import Random
 from typing import Any, NamedTuple
 
+from splitbrain.harness.records.node_files import JOURNAL
 from splitbrain.harness.worlds import CrashStep, linux
 from splitbrain.harness.worlds.disk import backing, fuse, journal
 from splitbrain.harness.worlds.disk.change_trap import ChangeTrap
@@ -150,7 +151,7 @@ class Disk:
 
     def begin_journal(self) -> None:
         """Record all changes in a file beside the directory. Call it before the first `boot`."""
-        self._filesystem.journal = journal.Journal(os.path.join(os.path.dirname(self._path), journal.FILE))
+        self._filesystem.journal = journal.Journal(os.path.join(os.path.dirname(self._path), JOURNAL))
 
     def add_snapshot_to_journal(self) -> None:
         """Record the whole directory, because a file was written to it from outside the node."""

@@ -25,10 +25,10 @@ from collections.abc import Mapping, Sequence
 from itertools import permutations
 from typing import Any, NamedTuple
 
+from splitbrain.harness.faults.shape import PROTOCOLS
 from splitbrain.harness.worlds.links import families, netem
 from splitbrain.harness.worlds.links.nft import Nftables, NftablesError, format_dropping_chain
 from splitbrain.harness.worlds.links.switch import Route, UserspaceSwitch
-from splitbrain.harness.worlds.shapes import PROTOCOLS
 
 Link = tuple[int, int]
 """A directed link: the numbers of the sending and the receiving node."""

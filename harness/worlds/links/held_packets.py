@@ -27,7 +27,7 @@ from collections.abc import Hashable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Generic, NamedTuple, TypeVar
 
-from splitbrain.harness.worlds.shapes import PROTOCOLS, Shape
+from splitbrain.harness.faults.shape import PROTOCOLS, Shape
 
 QUEUE_PACKETS_MAX = 1000
 START_GAPS_MAX = 400

@@ -21,7 +21,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from splitbrain.harness.worlds.shapes import QUEUE_SECONDS, Shape
+from splitbrain.harness.faults.shape import Shape
+from splitbrain.harness.worlds.shapes import QUEUE_SECONDS
 
 SHAPES_MAX = 15
 """The most shapes per interface: sch_prio has 16 bands, and one is the default queue."""

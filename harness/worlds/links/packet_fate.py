@@ -8,7 +8,8 @@ from __future__ import annotations
 import random
 from typing import NamedTuple
 
-from splitbrain.harness.worlds.shapes import QUEUE_SECONDS, Shape
+from splitbrain.harness.faults.shape import Shape
+from splitbrain.harness.worlds.shapes import QUEUE_SECONDS
 
 
 class PacketArrival(NamedTuple):

@@ -40,11 +40,11 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any, NamedTuple, NoReturn
 
+from splitbrain.harness.faults.shape import PROTOCOLS, Shape
 from splitbrain.harness.worlds import linux
 from splitbrain.harness.worlds.links.call_watcher import RECEIVER, SENDER, CallWatcher
 from splitbrain.harness.worlds.links.held_packets import HeldPacketQueues
 from splitbrain.harness.worlds.links.packet_fate import LinkModel, flip_bit
-from splitbrain.harness.worlds.shapes import PROTOCOLS, Shape
 
 Route = tuple[str, str, str]
 """A route through the bridge: input port, receiver's MAC address, output port."""

@@ -38,6 +38,7 @@ from weakref import WeakSet
 from splitbrain import ROOT
 from splitbrain.harness import limits, remedies
 from splitbrain.harness.faults.file_calls import SYSCALL_CAPABILITIES
+from splitbrain.harness.records.node_files import FIXED_HOMES_PATH
 from splitbrain.harness.worlds import (
     CommandResult,
     InjectionError,
@@ -50,7 +51,6 @@ from splitbrain.harness.worlds import (
 from splitbrain.harness.worlds.capabilities import (
     DISK_JOURNAL,
     FIXED_HOMES,
-    FIXED_HOMES_PATH,
     GOROUTINE_HOLD,
     NEW_ADDRESS,
     REQUEST_FAULTS,

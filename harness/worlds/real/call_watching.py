@@ -7,9 +7,9 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
+from splitbrain.harness.faults.requests import CLIENT
 from splitbrain.harness.worlds import Exit, InjectionError, Link, make_unsupported_error
 from splitbrain.harness.worlds.capabilities import REQUEST_FAULTS
-from splitbrain.harness.worlds.cluster import CLIENT
 from splitbrain.harness.worlds.fast_loop import convert_real_to_loop_seconds
 from splitbrain.harness.worlds.links.wire.ids import BLOCK_IDS
 from splitbrain.harness.worlds.real.bridged import BridgedCluster

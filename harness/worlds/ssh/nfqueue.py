@@ -23,10 +23,10 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
 
+from splitbrain.harness.faults.shape import Shape
 from splitbrain.harness.worlds import linux
 from splitbrain.harness.worlds.links.held_packets import HeldPacketQueues
 from splitbrain.harness.worlds.links.packet_fate import LinkModel, flip_bit
-from splitbrain.harness.worlds.shapes import Shape
 from splitbrain.harness.worlds.ssh import iptables
 
 _PLACE = ("splitbrain_queues", "mangle", "POSTROUTING")

@@ -14,9 +14,9 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import takewhile
 from typing import Any
 
+from splitbrain.harness.faults.shape import PROTOCOLS, Protocol
 from splitbrain.harness.worlds import linux
 from splitbrain.harness.worlds.links import netem
-from splitbrain.harness.worlds.shapes import PROTOCOLS, Protocol
 from splitbrain.harness.worlds.ssh import nfqueue
 
 MECHANISMS = 2

@@ -1,6 +1,6 @@
 """A fault for each effect that the harness manages."""
 
-from splitbrain.harness.faults.kinds.base import FaultKind, act_on_each
+from splitbrain.harness.faults.kinds.base import FaultKind
 
 
 async def choose_links(context, nodes):
@@ -8,15 +8,18 @@ async def choose_links(context, nodes):
 
 
 async def freeze(context, nodes):
-    await act_on_each(nodes, context.cluster.pause)
+    for node in nodes:
+        await context.cluster.pause(node)
 
 
 async def thaw(context, nodes):
-    await act_on_each(nodes, context.cluster.resume)
+    for node in nodes:
+        await context.cluster.resume(node)
 
 
 async def crash(context, nodes):
-    await act_on_each(nodes, context.cluster.kill)
+    for node in nodes:
+        await context.cluster.kill(node)
     return len(nodes)
 
 

@@ -11,6 +11,7 @@ from splitbrain.harness.crash_images.points import Points
 from splitbrain.harness.crash_images.recording import Recording
 from splitbrain.harness.crash_images.turns import PlaceMemory
 from splitbrain.harness.history import History
+from splitbrain.harness.records.node_files import JOURNAL
 from splitbrain.harness.records.options import Roles
 from splitbrain.harness.run.checking import check_history_and_decide_outcome, decide_outcome
 from splitbrain.harness.store import ProblemRecord
@@ -47,7 +48,7 @@ def record(directory, changes, setup=()):
     (directory / "history.jsonl").touch()
     timed = [*enumerate(setup, 1), *enumerate(changes, ZERO_NS + 1)]
     encoded = (journal.encode(kind, at, 2, *rest) for at, (kind, *rest) in timed)
-    (directory / "nodes/n1" / journal.FILE).write_bytes(b"".join(encoded))
+    (directory / "nodes/n1" / JOURNAL).write_bytes(b"".join(encoded))
     return Recording(directory, RECORD, ZERO_NS, 10_000, crashes=("kill",))
 
 

@@ -17,6 +17,7 @@ from splitbrain.harness.crash_images.search import ImageSearch
 from splitbrain.harness.crash_images.triage import Tally
 from splitbrain.harness.history import History, Op, encode
 from splitbrain.harness.judge.resumed import UNREAD, has_read_earlier_data
+from splitbrain.harness.records.node_files import JOURNAL
 from splitbrain.harness.records.options import Roles
 from splitbrain.harness.report.image_coverage import describe_image_coverage
 from splitbrain.harness.store import ProblemRecord, places
@@ -92,7 +93,7 @@ def record_restart(directory, changes, restarted):
     for node, own in (("n1", changes), ("n2", [])):
         (directory / "nodes" / node).mkdir(parents=True)
         encoded = (journal.encode(kind, int(at * 1e9), 2, *rest) for at, (kind, *rest) in own)
-        (directory / "nodes" / node / journal.FILE).write_bytes(b"".join(encoded))
+        (directory / "nodes" / node / JOURNAL).write_bytes(b"".join(encoded))
     names = enumerate(["start-kill", "start-kill", "stop-kill", "stop-kill"])
     ops = [Op(n, 5 * 10**9 + n, "info", "nemesis", f, value={"nodes": [restarted]}) for n, f in names]
     (directory / "history.jsonl").write_bytes(b"".join(map(encode, ops)))

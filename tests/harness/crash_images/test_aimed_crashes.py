@@ -10,6 +10,7 @@ from splitbrain.harness.crash_images.points import Points
 from splitbrain.harness.crash_images.recording import Recording
 from splitbrain.harness.history import NEMESIS, Op
 from splitbrain.harness.history.op import encode
+from splitbrain.harness.records.node_files import JOURNAL
 from splitbrain.harness.records.options import Roles
 from splitbrain.harness.worlds.disk import journal
 from splitbrain.harness.worlds.disk.change_trap import ANY_CHANGE, ChangePattern
@@ -31,7 +32,7 @@ def recording(tmp_path):
     (home := tmp_path / "nodes/relay").mkdir(parents=True)
     kinds = {second: Kind.RESIZE if second in (33, 36) else Kind.WRITE for second in range(1, 40)}
     records = (journal.encode(kind, at * SECOND, 1, 0, "./spool", b"x") for at, kind in kinds.items())
-    (home / journal.FILE).write_bytes(b"".join(records))
+    (home / JOURNAL).write_bytes(b"".join(records))
     record = SimpleNamespace(nodes=["relay", "sink"], roles=Roles(has_majority=False))
     return Recording(tmp_path, record, 0, 40 * SECOND, crashes=("kill",), protected={"kill": ["sink"]})
 

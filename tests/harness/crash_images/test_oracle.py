@@ -17,6 +17,7 @@ from splitbrain.harness.crash_images.oracle import WrongImage, verify_image
 from splitbrain.harness.crash_images.points import Point
 from splitbrain.harness.crash_images.recording import Recording, compute_digest
 from splitbrain.harness.crash_images.second_crashes import SecondCrashes
+from splitbrain.harness.records.node_files import JOURNAL
 from splitbrain.harness.worlds.capabilities import DISK_JOURNAL
 from splitbrain.harness.worlds.disk import journal
 from splitbrain.harness.worlds.disk.journal import Kind
@@ -68,7 +69,7 @@ def test_only_a_file_that_no_crash_can_take_is_demanded(
             "rename-directory": [(Kind.RENAME, at, 0, 0, "./old", b"./d")],
             "snapshot": [(Kind.RESET, at, 1, 0, ".", b""), (Kind.DURABLE, at, 0, 0, "", b"")],
         }[step]
-    (tmp_path / "nodes/n1" / journal.FILE).write_bytes(b"".join(journal.encode(*one) for one in records))
+    (tmp_path / "nodes/n1" / JOURNAL).write_bytes(b"".join(journal.encode(*one) for one in records))
 
     def is_refused(time_ns, is_power_cut):
         try:
@@ -89,7 +90,7 @@ def test_only_a_file_that_no_crash_can_take_is_demanded(
 def test_a_second_crash_demands_the_first_files_until_the_recovery_changes_them(tmp_path, change):
     (tmp_path / "nodes/n1/data").mkdir(parents=True)
     (copy := tmp_path / "image/nodes/n1/data/ids").parent.mkdir(parents=True)
-    (tmp_path / "nodes/n1" / journal.FILE).write_bytes(journal.encode(change, 20, 7, 0, "./ids", b""))
+    (tmp_path / "nodes/n1" / JOURNAL).write_bytes(journal.encode(change, 20, 7, 0, "./ids", b""))
     copy.write_text("synced")
     recording = build_recording(tmp_path, "n1")
     recording.first_files = {"n1": [(PurePosixPath("ids"), 7, compute_digest(copy))]}

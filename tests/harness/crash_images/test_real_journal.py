@@ -6,6 +6,7 @@ from contextlib import closing
 
 from splitbrain.harness.crash_images.image import copy_tree
 from splitbrain.harness.crash_images.recording import find_difference
+from splitbrain.harness.records.node_files import JOURNAL
 from splitbrain.harness.worlds.capabilities import DISK_JOURNAL
 from splitbrain.harness.worlds.disk import journal
 from splitbrain.harness.worlds.disk.rebuild import RebuiltDisk
@@ -36,7 +37,7 @@ def test_the_journal_leads_to_the_real_directory_through_kills_and_power_cuts(tm
 
     assert world.run(record()) == {"n1": {"full_ns": None, "error": "", "mapped": []}}
     with (
-        (home / journal.FILE).open("rb") as stream,
+        (home / JOURNAL).open("rb") as stream,
         closing(RebuiltDisk(journal.read_records(stream), tmp_path)) as disk,
     ):
         for seed, instant in enumerate(instants):

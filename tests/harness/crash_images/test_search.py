@@ -23,6 +23,7 @@ from splitbrain.harness.crash_images.triage import Tally
 from splitbrain.harness.execution import images
 from splitbrain.harness.faults.places import read_notes
 from splitbrain.harness.history import Op
+from splitbrain.harness.records.node_files import JOURNAL
 from splitbrain.harness.records.options import Roles
 from splitbrain.harness.systems.described.forms import KnownForms, compute_form
 from splitbrain.harness.worlds.disk import journal
@@ -37,7 +38,7 @@ def test_each_last_change_gets_a_turn_before_any_gets_a_second(tmp_path, monkeyp
     writes = (
         journal.encode(journal.Kind.WRITE, at, 2, 0, name, b"x") for at, name in enumerate("aabacadaea", 1)
     )
-    (tmp_path / "nodes/n1" / journal.FILE).write_bytes(b"".join(writes))
+    (tmp_path / "nodes/n1" / JOURNAL).write_bytes(b"".join(writes))
     recording = Recording(tmp_path, SimpleNamespace(nodes=["n1"], roles=Roles()), 0, 99, crashes=("kill",))
     for seed in range(10):
         points = Points(recording, Random(seed))
@@ -55,7 +56,7 @@ def record_writes(directory, writes, **fields):
     (directory / "history.jsonl").touch()
     (directory / "nodes/n1").mkdir(parents=True)
     records = (journal.encode(journal.Kind.WRITE, at, 2, 0, *write) for at, write in enumerate(writes, 1))
-    (directory / "nodes/n1" / journal.FILE).write_bytes(b"".join(records))
+    (directory / "nodes/n1" / JOURNAL).write_bytes(b"".join(records))
     record = SimpleNamespace(nodes=["n1"], roles=Roles(), seed=1)
     return Recording(directory, record, 0, 99, crashes=("kill", "power"), **fields)
 

@@ -9,12 +9,13 @@ from hypothesis import strategies as st
 
 from splitbrain.harness.faults import file_calls, requests
 from splitbrain.harness.faults.kinds import KINDS, decode_record
+from splitbrain.harness.faults.shape import NEEDS
 from splitbrain.harness.history import NEMESIS, History, Op
 from splitbrain.harness.report.fault_spans import list_fault_spans
 from splitbrain.harness.worlds.disk.mount import SLOW_SECONDS
 from splitbrain.harness.worlds.losses import LossTally
-from splitbrain.harness.worlds.shapes import NEEDS
 from splitbrain.nemesis import crash_point, disk, membership
+from splitbrain.nemesis.node_faults import find_action
 
 NODES = ("n1", "n2", "n3")
 N2, NONE = {"nodes": ["n2"]}, {"nodes": []}
@@ -128,7 +129,7 @@ VARIANTS = {
     ],
     "request": [({**REQUEST, "action": one}, N2 | HIT) for one in requests.ACTIONS],
 }
-VARIANTS |= {name: [(N2, N2)] for name, kind in KINDS.items() if kind.inject and name not in VARIANTS}
+VARIANTS |= {name: [(N2, N2)] for name, kind in KINDS.items() if find_action(kind) and name not in VARIANTS}
 
 
 @pytest.mark.parametrize(("kind", "start", "stop", "sentence"), SENTENCES, ids=[one[0] for one in SENTENCES])

@@ -14,10 +14,10 @@ from unittest import mock
 
 from pyroute2 import IPRoute
 
+from splitbrain.harness.faults.shape import Shape
 from splitbrain.harness.worlds import linux
 from splitbrain.harness.worlds.links.bridge import Bridge, BridgePort
 from splitbrain.harness.worlds.links.nft import Nftables
-from splitbrain.harness.worlds.shapes import Shape
 from tests.harness.worlds.refused_families import format_refusal
 
 PORT = 7000

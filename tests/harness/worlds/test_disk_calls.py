@@ -17,6 +17,7 @@ from hypothesis import strategies as st
 
 from splitbrain.harness.crash_images.image import copy_tree
 from splitbrain.harness.faults.file_calls import CAPABILITY_BY_CALL, SyscallFault
+from splitbrain.harness.records.node_files import JOURNAL
 from splitbrain.harness.worlds.capabilities import DISK_JOURNAL
 from splitbrain.harness.worlds.disk import journal
 from splitbrain.harness.worlds.disk.rebuild import RebuiltDisk
@@ -54,7 +55,7 @@ class Node:
     def rebuild(self):
         self.wait(self.cluster.end_journals())
         with (
-            (self.home / journal.FILE).open("rb") as stream,
+            (self.home / JOURNAL).open("rb") as stream,
             closing(RebuiltDisk(journal.read_records(stream), self.home)) as disk,
         ):
             yield disk

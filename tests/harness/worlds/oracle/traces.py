@@ -11,6 +11,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
+from splitbrain.harness.records.node_files import JOURNAL
 from splitbrain.harness.worlds.disk import journal
 from splitbrain.harness.worlds.disk.mount import Disk
 
@@ -51,7 +52,7 @@ def _record(data, act):
     finally:
         summary = disk.end_journal()
     assert not (summary["error"] or summary["full_ns"]), summary
-    with data.with_name(journal.FILE).open("rb") as stream:
+    with data.with_name(JOURNAL).open("rb") as stream:
         return Trace(marks, [*journal.read_records(stream)])
 
 
