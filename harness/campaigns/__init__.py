@@ -10,5 +10,5 @@ and `index.checklist` builds the table that every output shows.
 `night.gate` stores whether each failure is new, open or back again. `night.cross_check` reruns an open
 failure without its known faults, and `hunt.open_failures` keeps those faults out of most trials. `keeping`
 writes a confirmed failure to `kept-failures/`, with paths that work in any checkout
-(`harness.store.portable`). `harness.kept.matching` has the rules that the gate, `keep` and proofs share.
+(`harness.portable`). `harness.kept.matching` has the rules that the gate, `keep` and proofs share.
 """

@@ -17,7 +17,7 @@ from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path
 
-from splitbrain.harness import store
+from splitbrain.harness import portable, store
 from splitbrain.harness.campaigns.keeping import writing
 from splitbrain.harness.campaigns.keeping.candidates import NoScript, build_candidates, fit_to_age
 from splitbrain.harness.campaigns.keeping.experiments import Experiment, check_trust, read_experiment
@@ -47,7 +47,7 @@ from splitbrain.harness.limits import LimitExceeded
 from splitbrain.harness.options import WrongOption
 from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.secrecy import note_secrets
-from splitbrain.harness.store import portable, redaction
+from splitbrain.harness.store import redaction
 from splitbrain.harness.store.failure_kinds import format_title
 from splitbrain.harness.trust import search_path
 

@@ -9,7 +9,7 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
-from splitbrain.harness.store.portable import replace_directory
+from splitbrain.harness.portable import replace_directory
 
 STAND_IN = "/splitbrain-project"
 """The project's directory within an image's file."""

@@ -10,7 +10,7 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness import assembly, registry, store, trust
+from splitbrain.harness import assembly, portable, registry, store, trust
 from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.faults.plan_files import is_plan_file
 from splitbrain.harness.faults.timeline import SCRIPT
@@ -24,7 +24,7 @@ from splitbrain.harness.options import (
     rerun,
     resolve,
 )
-from splitbrain.harness.store import paths, portable
+from splitbrain.harness.store import paths
 from splitbrain.harness.store.commands import has_run_options
 from splitbrain.harness.store.redaction import HIDDEN, redact_assignment
 from splitbrain.harness.store.run_directory import read_runnable_record

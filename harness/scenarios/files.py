@@ -8,7 +8,7 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.harness import limits, trust
+from splitbrain.harness import limits, portable, trust
 from splitbrain.harness.history import json_text
 from splitbrain.harness.scenarios.fault_script import (
     FaultScript,
@@ -18,7 +18,7 @@ from splitbrain.harness.scenarios.model import (
     Scenario,
 )
 from splitbrain.harness.scenarios.validation import check_trust, validate
-from splitbrain.harness.store import NewerFormat, paths, portable
+from splitbrain.harness.store import NewerFormat, paths
 from splitbrain.harness.store.upgrade import upgrade
 from splitbrain.harness.text_files import UnsupportedEncoding, read_text
 

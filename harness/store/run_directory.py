@@ -12,16 +12,9 @@ from typing import TypeVar
 
 import msgspec
 
+from splitbrain.harness import portable
 from splitbrain.harness.secrecy import Secrets, process
-from splitbrain.harness.store import (
-    file_locks,
-    marking,
-    ownership,
-    paths,
-    portable,
-    redaction,
-    secret_index,
-)
+from splitbrain.harness.store import file_locks, marking, ownership, paths, redaction, secret_index
 from splitbrain.harness.store.errors import StoreError, make_unwritable_error
 from splitbrain.harness.store.records import (
     Results,

@@ -21,7 +21,7 @@ from splitbrain.harness.records.options import SPEED_MAX, Options, Reads
 
 
 class Origin(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, repr_omit_defaults=True):
-    """The way from a stored description to the user's project (`harness.store.portable`)."""
+    """The way from a stored description to the user's project (`harness.portable`)."""
 
     project: Annotated[str, msgspec.Meta(max_length=4096, pattern=r"\A[^\x00]*\Z")]
     """The project's directory: relative to the file, and absolute once the file has been read."""

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.harness import store
+from splitbrain.harness import portable, store
 from splitbrain.harness.campaigns.keeping.experiments import Experiment, ScriptExperiment
 from splitbrain.harness.campaigns.keeping.images import ImageExperiment
 from splitbrain.harness.campaigns.keeping.lead_time import add_lead_time, estimate_age_seconds
@@ -30,7 +30,7 @@ from splitbrain.harness.records.options import Roles
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.scenarios.fault_script import ScriptStep
 from splitbrain.harness.scenarios.scenario import BrokenScenario, Scenario
-from splitbrain.harness.store import night, paths, portable, redaction
+from splitbrain.harness.store import night, paths, redaction
 from splitbrain.harness.store.run_directory import CRASH_IMAGE
 from splitbrain.harness.worlds.catalogue import get_world_traits
 

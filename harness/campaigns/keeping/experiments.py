@@ -8,7 +8,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from splitbrain.harness import assembly, registry, trust
+from splitbrain.harness import assembly, portable, registry, trust
 from splitbrain.harness.campaigns.keeping.images import ImageExperiment
 from splitbrain.harness.campaigns.shrinking.candidates import select_fault_steps
 from splitbrain.harness.campaigns.shrinking.script_runs import ScriptExperiment as ScriptExperiment
@@ -20,7 +20,6 @@ from splitbrain.harness.kept.entries import Needs, list_project_directories
 from splitbrain.harness.kept.needs import label_step, may_match
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.scenarios.fault_script import ELECTION, ScriptStep
-from splitbrain.harness.store import portable
 
 Experiment = ScriptExperiment | ImageExperiment
 

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from splitbrain.harness import portable
 from splitbrain.harness.faults.kinds import FaultId, FaultRecord, decode_record
 from splitbrain.harness.faults.operations import FaultOperation, list_fault_operations
 from splitbrain.harness.faults.plan import FaultPlan
@@ -22,7 +23,7 @@ from splitbrain.harness.history import History
 from splitbrain.harness.report.findings import locate_failures
 from splitbrain.harness.scenarios.fault_script import FaultScript, RecordedStep, ScriptStep, round_seconds
 from splitbrain.harness.scenarios.scenario import BrokenScenario, Scenario
-from splitbrain.harness.store import Results, TestRecord, portable
+from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.store.failures import build_failure, list_problem_failures
 from splitbrain.harness.store.signatures import ALLOWED_SUFFIX
 from splitbrain.harness.store.signatures import list_symptom_keys as list_symptom_keys

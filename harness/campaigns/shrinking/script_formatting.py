@@ -12,6 +12,7 @@ from pathlib import Path
 
 import msgspec
 
+from splitbrain.harness import portable
 from splitbrain.harness.campaigns.shrinking.candidates import get_script
 from splitbrain.harness.faults.kinds import (
     KINDS,
@@ -34,7 +35,7 @@ from splitbrain.harness.scenarios.formatting import (
     to_python_identifier,
 )
 from splitbrain.harness.scenarios.scenario import Scenario
-from splitbrain.harness.store import portable, redaction
+from splitbrain.harness.store import redaction
 from splitbrain.harness.store.failure_kinds import format_title
 from splitbrain.harness.terminal import make_printable
 

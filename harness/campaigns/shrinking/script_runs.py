@@ -15,7 +15,7 @@ from pathlib import Path
 
 from msgspec import structs
 
-from splitbrain.harness import store
+from splitbrain.harness import portable, store
 from splitbrain.harness.campaigns.shrinking.candidates import get_script, sum_step_delay_seconds
 from splitbrain.harness.campaigns.shrinking.idle_faults import list_idle_faults
 from splitbrain.harness.campaigns.shrinking.script_injection import build_script_test
@@ -37,7 +37,7 @@ from splitbrain.harness.runner import Run
 from splitbrain.harness.scenarios.replay import replay
 from splitbrain.harness.scenarios.running import has_only_missed_faults
 from splitbrain.harness.scenarios.scenario import Scenario, write
-from splitbrain.harness.store import Results, paths, portable
+from splitbrain.harness.store import Results, paths
 from splitbrain.harness.store.failure_kinds import format_title
 from splitbrain.harness.store.night import FAULT_SCRIPT
 from splitbrain.harness.store.signatures import shows_symptom

@@ -8,14 +8,13 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from splitbrain.harness import registry, store, trust
+from splitbrain.harness import portable, registry, store, trust
 from splitbrain.harness.campaigns.shrinking import script_runs
 from splitbrain.harness.campaigns.shrinking.script_formatting import format_script_as_pytest_test
 from splitbrain.harness.crash_images.relocation import relocate_node_files
 from splitbrain.harness.options import parse_run_options, resolve, stored
 from splitbrain.harness.scenarios.fault_script import FaultScript
 from splitbrain.harness.scenarios.scenario import Origin, Scenario, check_trust, encode, read, write
-from splitbrain.harness.store import portable
 from splitbrain.harness.trust.search_path import allow_imports_near_file
 
 SYSTEM = 'command = "bin/server"\nport = 80\nclient = "python3 client.py"\npromises = ["register"]\n'

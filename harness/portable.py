@@ -27,9 +27,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from splitbrain.harness.records.system_files import is_system_file
-from splitbrain.harness.store import checkouts
-from splitbrain.harness.store.spec import UNKNOWN_ORIGIN, BaseSpec, Origin
-from splitbrain.harness.store.spec_paths import (
+from splitbrain.harness.spec_paths import (
     AnySpec,
     Role,
     convert_paths,
@@ -38,6 +36,8 @@ from splitbrain.harness.store.spec_paths import (
     list_texts,
     replace_fields,
 )
+from splitbrain.harness.store import checkouts
+from splitbrain.harness.store.spec import UNKNOWN_ORIGIN, BaseSpec, Origin
 from splitbrain.harness.systems.described import SCRIPT_SUFFIXES
 
 PROJECT, PYTHON, VENV = "{project}", "{python}", "{venv}"
