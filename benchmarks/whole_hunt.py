@@ -36,7 +36,6 @@ from splitbrain.harness.campaigns.index.hunt import summarize
 from splitbrain.harness.crash_images.points import TORN
 from splitbrain.harness.crash_images.quick import SIGNS
 from splitbrain.harness.crash_images.second_crashes import AGAIN
-from splitbrain.harness.faults.file_calls import classify_file
 from splitbrain.harness.faults.kinds import MAINTENANCE
 from splitbrain.harness.file_patterns import classify_file
 from splitbrain.harness.store import StoreError, night, places

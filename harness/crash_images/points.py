@@ -34,7 +34,6 @@ from splitbrain.harness.crash_images.risk import (
     rank_place,
 )
 from splitbrain.harness.crash_images.stakes import Holdings
-from splitbrain.harness.faults.file_calls import classify_file
 from splitbrain.harness.faults.kinds import KILL, POWER
 from splitbrain.harness.faults.kinds.images import DamagedFile, DiskChange, LostChange
 from splitbrain.harness.faults.operations import list_fault_operations

@@ -56,7 +56,6 @@ from splitbrain.harness.campaigns.hunt.draw import (
 from splitbrain.harness.campaigns.hunt.experience import TrialStatistics
 from splitbrain.harness.campaigns.hunt.space import TrialSpace
 from splitbrain.harness.campaigns.night.plan import PlanError, Trial, parse_entry_options
-from splitbrain.harness.faults.file_calls import classify_file
 from splitbrain.harness.faults.kinds import REQUEST, UPGRADE
 from splitbrain.harness.faults.places import PlaceName, add_service
 from splitbrain.harness.faults.plan import (

@@ -36,7 +36,6 @@ from splitbrain.harness.crash_images.points import NodeLoss, Point, Points
 from splitbrain.harness.crash_images.recording import NoImages, Recording, RunRecorder
 from splitbrain.harness.execution import MissingDependency, find_missing_run_dependency
 from splitbrain.harness.execution.pool import Observation, delete_node_data
-from splitbrain.harness.faults.file_calls import classify_file
 from splitbrain.harness.faults.kinds import KILL
 from splitbrain.harness.faults.kinds.images import CrashImageRecord, DiskChange, LostChange
 from splitbrain.harness.faults.timeline import list_injected_faults

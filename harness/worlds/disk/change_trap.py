@@ -11,7 +11,6 @@ import os
 import signal
 from collections.abc import Sequence
 
-from splitbrain.harness.faults.file_calls import classify_file
 from splitbrain.harness.file_patterns import classify_file
 from splitbrain.harness.worlds import linux
 from splitbrain.harness.worlds.disk.journal import Kind, Record

@@ -39,7 +39,6 @@ from splitbrain.harness.faults.file_calls import (
     Call,
     FileCallCount,
     SyscallFault,
-    classify_file,
 )
 from splitbrain.harness.file_patterns import classify_file
 from splitbrain.harness.worlds import seccomp

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from splitbrain.harness.faults.file_calls import SYSCALL_CAPABILITIES, SyscallFault, classify_file
+from splitbrain.harness.faults.file_calls import SYSCALL_CAPABILITIES, SyscallFault
 from splitbrain.harness.file_patterns import classify_file
 from splitbrain.harness.worlds import InjectionError, conformance
 from splitbrain.harness.worlds.netns.cluster import Netns
