@@ -29,6 +29,7 @@ from splitbrain.harness.records.availability import AvailabilityPromise
 from splitbrain.harness.records.losable_nodes import find_unknown_entry_error
 from splitbrain.harness.records.options import Roles
 from splitbrain.harness.records.system_files import is_system_file
+from splitbrain.harness.records.world_traits import BUILT_IN_TRAITS
 from splitbrain.harness.store import (
     ADAPTER,
     WORKLOAD,
@@ -434,16 +435,10 @@ def _build_stub_adapter(record: TestRecord, workload: Workload) -> System:
 
     The stand-in reports the stored time bounds, and the stored promise for `workload`.
     """
-    from splitbrain.harness import registry
     from splitbrain.harness.systems.recorded import RecordedReplicatedSystem, RecordedSystem
 
     said = record.said
     assert said is not None
-    if said.works_without_messages is None:
-        adapter = registry.find_adapter_class(record.system, may_import=False)
-        said = msgspec.structs.replace(
-            said, works_without_messages=declared.can_work_without_messages(adapter)
-        )
     kind = RecordedReplicatedSystem if said.replicated else RecordedSystem
     return kind(record.system, workload.name, said)
 
@@ -474,6 +469,10 @@ def add_metadata_to_record(record: TestRecord, test: Test, world: World) -> Test
         judging=collect_verdict_settings(test),
         requests={} if record.client else outline_requests(test.system, profile),
         activity=profile.activity,
+        drives_application=profile.drives_application,
+        client_functions=list(profile.requests),
+        leadership=test.system.leadership.to_record(test.system.log_patterns),
+        own_world=None if record.world in BUILT_IN_TRAITS else get_world_traits(record.world),
     )
 
 
@@ -489,7 +488,7 @@ def collect_adapter_and_world_properties(test: Test, world: World) -> AdapterAnd
         membership=system.membership_bounds(options),
         replicated=isinstance(system, Replicated),
         capabilities=sorted(world.capabilities | _get_adapter_capabilities(system, options)),
-        works_without_messages=declared.can_work_without_messages(system),
+        works_without_messages=system.works_without_messages,
         origins=dict(declared.get_bound_origins(system)),
         recovery_limit=declared.get_recovery_limit_seconds(system),
     )
@@ -616,7 +615,7 @@ def _add_common_checkers(test: Test, workload_checkers: Sequence[Checker]) -> li
         services=tuple(roles.services.values()),
         safety_only=test.nemesis.safety_only,
         # A totally available node needs no peer.
-        needs_traffic=not declared.can_work_without_messages(test.system)
+        needs_traffic=not test.system.works_without_messages
         and not (test.promise and test.promise.totally_available),
     )
     compared = isinstance(test.system, Replicated) and (test.script is None or test.script.final)

@@ -36,7 +36,7 @@ from splitbrain.harness.spec_paths import (
     list_texts,
     replace_fields,
 )
-from splitbrain.harness.store import checkouts
+from splitbrain.harness.store import TestRecord, checkouts, read_test_record, redaction, write_test_record
 from splitbrain.harness.store.spec import UNKNOWN_ORIGIN, BaseSpec, Origin
 from splitbrain.harness.systems.described import SCRIPT_SUFFIXES
 
@@ -61,6 +61,13 @@ def make_portable(spec: AnySpec, directory: Path) -> AnySpec:
         return replace(spec, origin=None)
     link = os.path.relpath(writer.project, _find_final_place(directory.resolve()))
     return replace(stored, origin=Origin(project=link, modules=modules))
+
+
+def write_new_record(directory: Path, record: TestRecord) -> None:
+    """Write a run's first test.json, with the origin of its paths. Raises StoreError."""
+    if record.origin is None or record.origin.is_resolved:
+        record = replace(record, origin=build_record_origin(record, directory))
+    write_test_record(directory, record)
 
 
 def build_record_origin(spec: BaseSpec, directory: Path) -> Origin | None:
@@ -196,6 +203,11 @@ def _has_module(directory: Path, name: str) -> bool:
 
 
 # --- Reading ------------------------------------------------------------------------------------------------
+
+
+def read_runnable_record(directory: Path) -> TestRecord:
+    """Read test.json with its hidden options and this checkout's paths, to repeat it. Raises StoreError."""
+    return resolve(redaction.restore_options(read_test_record(directory), directory), directory)
 
 
 def resolve(spec: AnySpec, directory: Path) -> AnySpec:

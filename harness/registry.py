@@ -25,10 +25,8 @@ from splitbrain.harness.attribute_types import find_type_error, read_annotations
 from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.faults.names import suggest_kind
 from splitbrain.harness.records.known import KnownResult
-from splitbrain.harness.records.log_patterns import LogPatterns
-from splitbrain.harness.records.raft_logs import COMMON_PATTERNS
 from splitbrain.harness.records.system_files import is_system_file
-from splitbrain.harness.systems import System, declared
+from splitbrain.harness.systems import System
 from splitbrain.harness.systems.abilities import Maintainable
 from splitbrain.harness.systems.finding_rules import get_finding_rules
 from splitbrain.harness.worlds import World
@@ -104,19 +102,6 @@ def create_system(name: str) -> System:
     return made
 
 
-def find_adapter_class(name: str, *, may_import: bool) -> object:
-    """Return the class of the named system, for `harness.systems.declared`, or None if it is unavailable.
-
-    Without `may_import`, a user's class is found only if its module is already loaded.
-    """
-    module, colon, class_name = name.partition(":")
-    if name in SYSTEMS or (may_import and colon and not is_system_file(name)):
-        with suppress(UnknownName):  # `create_system` reports it
-            return import_class("system", name, SYSTEMS.get(name), search_here=name not in SYSTEMS)
-    found = getattr(sys.modules.get(module), "__dict__", {}).get(class_name)
-    return found if inspect.isclass(found) else None
-
-
 def get_default_nodes(name: str) -> int | None:
     """Return the named system's own default of `--nodes`, if it has one. Imports its adapter."""
     return adapter.default_nodes if (adapter := _create_adapter_if_usable(name)) else None
@@ -131,12 +116,6 @@ def _create_adapter_if_usable(name: str) -> System | None:
     with suppress(UnknownName):  # the later call of `create_system` for the run reports it
         return None if is_system_file(name) else create_system(name)
     return None
-
-
-def list_log_patterns(name: str) -> list[LogPatterns]:
-    """Return the patterns to try on the named system's logs, its own first. Imports no user's code."""
-    own = declared.get_log_patterns(find_adapter_class(name, may_import=False))
-    return list(dict.fromkeys(filter(None, (own, *COMMON_PATTERNS))))
 
 
 def instantiate_class_by_name(kind: str, name: str, table: Mapping[str, str], protocol: type) -> Any:

@@ -16,7 +16,6 @@ from tempfile import TemporaryDirectory
 
 from msgspec import structs
 
-from splitbrain.harness import store
 from splitbrain.harness.assembly import (
     add_metadata_to_record,
     build_checkers,
@@ -26,6 +25,7 @@ from splitbrain.harness.assembly import (
 )
 from splitbrain.harness.history import History
 from splitbrain.harness.history.op import decode_lines
+from splitbrain.harness.portable import write_new_record
 from splitbrain.harness.run.checking import check_history_on_shared_machine
 from splitbrain.harness.run.control import append_control, build_load, find_control_seconds
 from splitbrain.harness.run.crowding import CpuLoadMonitor
@@ -182,7 +182,7 @@ def _can_have_control(run: Run) -> bool:
 def write_record(run: Run, directory: Path) -> Run:
     """Write test.json and the user's sources, and return the run with that record. Raises StoreError."""
     record = add_metadata_to_record(run.record, run.test, run.world)
-    store.write_test_record(directory, record)
+    write_new_record(directory, record)
     copy_adapter_and_workload_sources(directory, run.test)
     return replace(run, record=record)
 

@@ -57,6 +57,7 @@ from splitbrain.harness.execution import MissingDependency, find_missing_run_dep
 from splitbrain.harness.faults.timeline import SCRIPT
 from splitbrain.harness.history import History
 from splitbrain.harness.options import WrongOption
+from splitbrain.harness.portable import read_runnable_record
 from splitbrain.harness.report.embedded_run import is_restored
 from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.report.responses import format_response_lines
@@ -253,7 +254,7 @@ def _load_script_with_variants(options: argparse.Namespace, path: Path) -> list[
 
 def _build_scripts_from_failed_run(options: argparse.Namespace, directory: Path) -> list[Scenario]:
     """Read the failed run in `directory`, and return the scripts to try first, built from its faults."""
-    record, results = store.run_directory.read_runnable_record(directory), store.read_results(directory)
+    record, results = read_runnable_record(directory), store.read_results(directory)
     symptoms = script_extraction.list_symptom_keys(results)
     if not symptoms:
         raise WrongOption(f"{directory}: the run is {results.outcome}, so there is nothing to shrink")

@@ -15,8 +15,9 @@ from splitbrain.harness.faults.kinds import MAINTENANCE
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
 from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import History
+from splitbrain.harness.portable import read_runnable_record
 from splitbrain.harness.store import paths
-from splitbrain.harness.store.run_directory import CRASH_IMAGE, read_runnable_record
+from splitbrain.harness.store.run_directory import CRASH_IMAGE
 
 
 def write_image_without_files(run: Path, symptom: str) -> None:

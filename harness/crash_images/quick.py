@@ -32,7 +32,6 @@ from splitbrain.harness.run.loop import configure_world
 from splitbrain.harness.run.secret_sources import SecretCollector
 from splitbrain.harness.secrecy import Secrets, process
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.declared import get_log_patterns
 from splitbrain.harness.test import Test
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.capabilities import FIXED_HOMES
@@ -82,7 +81,7 @@ def check_alone(
 
 def read_logged_signs(test: Test, run: Path) -> frozenset[str]:
     """Return the signs in the logs of a whole cluster's run."""
-    signs, patterns = set[str](), get_log_patterns(test.system) or LogPatterns()
+    signs, patterns = set[str](), test.system.log_patterns or LogPatterns()
     for path in run.glob("nodes/*/log"):
         with path.open("rb") as log, process.keep_out_of_names(process.get_run_secrets(run) or Secrets()):
             signs.update(_iter_logged_signs(test, path.parent.name, log, patterns))
@@ -120,7 +119,7 @@ async def _start_alone(test: Test, cluster: NetnsCluster, node: str, collector: 
         with suppress(asyncio.CancelledError, SetupError, Refused, Indeterminate, OSError):
             starting.result()
         await cluster.kill(node)
-    patterns = get_log_patterns(test.system) or LogPatterns()
+    patterns = test.system.log_patterns or LogPatterns()
     collector.update(cluster)
     with cluster.get_log_path(node).open("rb") as log, process.keep_out_of_names(collector.secrets):
         for exit_ in (one for one in cluster.exits if not one.expected):

@@ -35,6 +35,7 @@ from splitbrain.harness.history import History
 from splitbrain.harness.judge.images import note_portability_finding
 from splitbrain.harness.judge.judgement import amend_results
 from splitbrain.harness.kernels import dispatch
+from splitbrain.harness.portable import read_runnable_record
 from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.report.image_coverage import describe_image_coverage
 from splitbrain.harness.results import write_results_and_report
@@ -329,7 +330,7 @@ def _add_logged_errors(results: Results, tally: Tally, directory: Path) -> None:
 def _pack_image(failure: Failure, directory: Path, file: Path) -> None:
     built = failure.directory / "image"
     # The stored record has the system's version, and no settings that are named like secrets.
-    recorded = msgspec.structs.replace(run_directory.read_runnable_record(directory), command=[])
+    recorded = msgspec.structs.replace(read_runnable_record(directory), command=[])
     header = msgspec.structs.replace(image.read_header(built), record=recorded, symptom=failure.symptom)
     image.write_header(built, header)
     image.pack(built, file)

@@ -24,10 +24,10 @@ from splitbrain.harness.options import (
     rerun,
     resolve,
 )
+from splitbrain.harness.portable import read_runnable_record
 from splitbrain.harness.store import paths
 from splitbrain.harness.store.commands import has_run_options
 from splitbrain.harness.store.redaction import HIDDEN, redact_assignment
-from splitbrain.harness.store.run_directory import read_runnable_record
 from splitbrain.harness.store.spec import BaseSpec
 
 

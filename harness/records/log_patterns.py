@@ -6,6 +6,9 @@ import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+EVENTS = ("role", "started", "vote", "leader", "member")
+"""The fields of `LogPatterns` that recognize a protocol event."""
+
 
 @dataclass(frozen=True, slots=True)
 class LogPatterns:
@@ -34,7 +37,7 @@ class LogPatterns:
     def __post_init__(self) -> None:
         for name in ("fail", "ignore", "sidecars"):
             object.__setattr__(self, name, compile_patterns(getattr(self, name), f"LogPatterns.{name}"))
-        for name in ("role", "started", "vote", "leader", "member"):
+        for name in EVENTS:
             pattern, groups = getattr(self, name), 1 if name == "started" else 2
             if pattern is not None and not (isinstance(pattern, re.Pattern) and pattern.groups == groups):
                 raise ValueError(f"LogPatterns.{name} must be a result of re.compile with {groups} group(s)")

@@ -13,7 +13,6 @@ from splitbrain.harness.report.raft_rules import RULES
 from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.store.signatures import list_keys
 from splitbrain.harness.store.spec import IDLE
-from splitbrain.harness.workload_profile import find_profile
 
 
 def is_unsupported(completion: Op) -> bool:
@@ -29,14 +28,13 @@ def describe_load(test: TestRecord, results: Results, history: History | None = 
     if history is not None:
         sent -= Counter(event.f for event in history.ops if is_unsupported(event))
     counts = ", ".join(f"{count:,} `{name}`" for name, count in sent.items())
-    profile = find_profile(test.workload)
-    if profile.drives_application:  # its functions' names are the harness's
+    if test.drives_application:  # its functions' names are the harness's
         counts = pluralize(sent["submit"], "request")
         if sent["probe"]:
             counts += f", and {sent['probe']:,} more as probes of whether the system had recovered"
     reads = f" Reads use the mode `{test.reads}`." * (test.reads != "consistent")
     return (
-        f"Run clients that {test.activity or profile.activity or 'send operations'}: "
+        f"Run clients that {test.activity or 'send operations'}: "
         f"{test.concurrency} at a time, with up to {test.rate:g} operations a second in all, "
         f"and a timeout of {test.operation_timeout:g} s. This run sent {counts}.{reads}"
     )

@@ -27,7 +27,6 @@ from typing import NamedTuple
 
 from splitbrain.harness.history import Op
 from splitbrain.harness.records.system_files import is_system_file
-from splitbrain.harness.registry import find_adapter_class
 from splitbrain.harness.report import (
     call_diagram,
     involved_nodes,
@@ -44,8 +43,6 @@ from splitbrain.harness.report.logs import Log
 from splitbrain.harness.report.roles import DEPOSED, LEADER, RoleTimeline
 from splitbrain.harness.report.run_files import StoredRun
 from splitbrain.harness.store.protocol_trace import ProtocolEvent
-from splitbrain.harness.systems.declared import get_leadership
-from splitbrain.harness.systems.leadership import Leadership
 from splitbrain.harness.terminal import make_printable
 
 GROUPS_MAX = 12
@@ -132,25 +129,19 @@ def list_findings(run: StoredRun) -> list[Finding]:
     """Return the run's first failure and its most serious one, which may be the same."""
     if run.history is None or (results := run.subject) is None:
         return []
-    return locate_failures(
-        run.history, results, run.steps, is_routed=_get_leadership(run).has_routing_clients
-    )
+    return locate_failures(run.history, results, run.steps, is_routed=run.leadership.has_routing_clients)
 
 
 def has_routing_clients(run: StoredRun) -> bool:
     """Return whether the clients choose their servers, so that the history does not show which answered."""
-    return _get_leadership(run).has_routing_clients
-
-
-def _get_leadership(run: StoredRun) -> Leadership:
-    return get_leadership(find_adapter_class(run.system, may_import=False))
+    return run.leadership.has_routing_clients
 
 
 def list_protocol_events(run: StoredRun, logs: Sequence[Log]) -> Sequence[ProtocolEvent]:
     """Return the elections and other protocol events of the system under test, from its trace or `logs`."""
-    if run.steps or _get_leadership(run).has_foreign_raft_logs:
+    if run.steps or run.leadership.has_foreign_raft_logs:
         return run.steps
-    return log_events.extract_protocol_events(logs, run.history, run.system)
+    return log_events.extract_protocol_events(logs, run.history, run.leadership.list_log_patterns())
 
 
 def build_explanations(run: StoredRun, findings: Sequence[Finding], logs: Sequence[Log]) -> list[Explanation]:
@@ -187,7 +178,7 @@ def build_role_timeline(
         {node: options.get_datacenter_of(node) for node in options.nodes} if options is not None else {}
     )
     steps = list_protocol_events(run, logs) if steps is None else steps
-    return RoleTimeline(steps, spans, datacenters, leaders.list_takeovers(_get_leadership(run), logs))
+    return RoleTimeline(steps, spans, datacenters, leaders.list_takeovers(run.leadership, logs))
 
 
 def select_complete_logs(logs: Sequence[Log]) -> Sequence[Log]:
@@ -221,7 +212,7 @@ class _FindingExplainer:
         self._faults = [span for span in faults if span not in self._background]
         self._actions = [span for span in spans if span.is_action]
         self._roles = roles
-        self._leadership = _get_leadership(run)
+        self._leadership = run.leadership
         self._logs = logs
         self._steps = steps
         self._calls = run.calls

@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from splitbrain.harness.records.leadership import LeadershipRecord
 from splitbrain.harness.report.fault_spans import FaultSpan
 from splitbrain.harness.report.findings import Finding
 from splitbrain.harness.report.formatting import format_nodes, format_seconds
 from splitbrain.harness.report.roles import DEPOSED, LEADER, RoleTimeline
-from splitbrain.harness.systems.leadership import Leadership
 
 _UNKNOWN = "not known"
 
@@ -30,7 +30,9 @@ class InvolvedNode(NamedTuple):
         return f"{self.label}: {self.name}{f' ({self.note})' if self.note else ''}."
 
 
-def describe_contacted_node(finding: Finding, roles: RoleTimeline, leadership: Leadership) -> InvolvedNode:
+def describe_contacted_node(
+    finding: Finding, roles: RoleTimeline, leadership: LeadershipRecord
+) -> InvolvedNode:
     label = "The client talked to"
     if leadership.has_routing_clients:
         note = "it chooses the node for each write and consistent read itself"
@@ -46,7 +48,7 @@ def describe_contacted_node(finding: Finding, roles: RoleTimeline, leadership: L
 
 
 def describe_leader(
-    finding: Finding, roles: RoleTimeline, leadership: Leadership, announced: str
+    finding: Finding, roles: RoleTimeline, leadership: LeadershipRecord, announced: str
 ) -> InvolvedNode:
     """Name the leader at the finding's time. `announced` is from `leaders.format_announced_leaders`."""
     label = f"{leadership.title.capitalize()} at {format_seconds(finding.at)}"

@@ -50,7 +50,6 @@ from splitbrain.harness.store.software_versions import CHECKOUT
 from splitbrain.harness.store.upgrade.failure_names import list_matching_keys
 from splitbrain.harness.store.variants import read_variants, write_variants
 from splitbrain.harness.verdict import ADVICE
-from splitbrain.harness.worlds.catalogue import get_world_traits
 
 _LENGTH_MAX = 55_000
 """No file is added that would exceed this length. GitHub accepts 65,536 characters."""
@@ -175,7 +174,7 @@ def _list_environment(test: TestRecord, setup: SetupRecord, service: FailedServi
         version += f" (of the application; if {service.name} runs other software, add its version)"
     kernel = (
         f", on Linux {test.versions['kernel']}"
-        if get_world_traits(test.world).is_local and "kernel" in test.versions
+        if test.world_traits.is_local and "kernel" in test.versions
         else ""
     )
     addresses = {name: f" ({one.address})" for name, one in setup.nodes.items() if one.address}
@@ -349,7 +348,7 @@ def _add_logs(text: Document, analysis: Analysis, story: Story) -> None:
 def _add_configuration(text: Document, run: StoredRun, setup: SetupRecord) -> None:
     if not setup.nodes:
         text.add_paragraph("The commands were not recorded.")
-    elif setup.system_file and run.test is not None and get_world_traits(run.test.world).is_local:
+    elif setup.system_file and run.test is not None and run.test.world_traits.is_local:
         text.add_paragraph(
             "Each node ran in its own directory `./NAME`, with an empty `data`. Its name was a host name.",
             "In the commands, make `.` the absolute path of the directory with those and the files below.",

@@ -2,34 +2,37 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping, Sequence
 
+from splitbrain.harness.records.leadership import LeadershipRecord
 from splitbrain.harness.report.fault_spans import FaultSpan
 from splitbrain.harness.report.formatting import format_seconds
 from splitbrain.harness.report.logs import Log
 from splitbrain.harness.store.protocol_trace import ProtocolEvent
-from splitbrain.harness.systems.leadership import Leadership
 
 _GROUPS_MAX = 5
 
 
-def list_takeovers(leadership: Leadership, logs: Sequence[Log]) -> list[tuple[float, str]]:
+def list_takeovers(leadership: LeadershipRecord, logs: Sequence[Log]) -> list[tuple[float, str]]:
     """Return when which node announced that it leads the whole cluster, and not only one group."""
     return [(since, node) for since, node, group in _list_announcements(leadership, logs) if not group]
 
 
-def _list_announcements(leadership: Leadership, logs: Sequence[Log]) -> list[tuple[float, str, str]]:
+def _list_announcements(leadership: LeadershipRecord, logs: Sequence[Log]) -> list[tuple[float, str, str]]:
     if leadership.announcement is None:
         return []
     return sorted(
-        (since, log.node, "".join(found.groups()))
+        (since, log.node, "".join(found.groups("")))
         for log in logs
         for since, line in zip(log.times, log.lines, strict=True)
-        if since is not None and (found := leadership.announcement.search(line))
+        if since is not None and (found := re.search(leadership.announcement, line))
     )
 
 
-def format_announced_leaders(leadership: Leadership, workload: str, logs: Sequence[Log], at: float) -> str:
+def format_announced_leaders(
+    leadership: LeadershipRecord, workload: str, logs: Sequence[Log], at: float
+) -> str:
     """List the last node that announced its takeover by the time `at`, for each group, or return "".
 
     If the group that serves `workload` is among them, the others are left out.

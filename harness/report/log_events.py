@@ -19,7 +19,7 @@ from splitbrain.harness.faults.timeline import (
 )
 from splitbrain.harness.history import History
 from splitbrain.harness.records.log_patterns import LogPatterns
-from splitbrain.harness.registry import list_log_patterns
+from splitbrain.harness.records.raft_logs import COMMON_PATTERNS
 from splitbrain.harness.report.fault_spans import list_kills_at_calls
 from splitbrain.harness.report.logs import Log
 from splitbrain.harness.store.protocol_trace import ProtocolEvent
@@ -29,13 +29,13 @@ _TERM_EVENTS = ("role", "vote", "leader")
 
 
 def extract_protocol_events(
-    logs: Iterable[Log], history: History | None, system: str = ""
+    logs: Iterable[Log], history: History | None, patterns: Sequence[LogPatterns] = COMMON_PATTERNS
 ) -> Sequence[ProtocolEvent]:
     """Parse the nodes' logs for protocol events, such as elections, and return them sorted by time.
 
     If there are any, the kills of nodes are added from the history.
     """
-    logs, patterns = list(logs), list_log_patterns(system)
+    logs = list(logs)
     ids = {
         found[1]: log.node
         for log in logs
@@ -49,9 +49,9 @@ def extract_protocol_events(
     return [*_end_roles_at_kills(sorted(parsed, key=lambda one: one[0].at))]
 
 
-def parse_role_change(line: str, patterns: Sequence[LogPatterns] = ()) -> tuple[str, int] | None:
+def parse_role_change(line: str, patterns: Sequence[LogPatterns]) -> tuple[str, int] | None:
     """Return the role and the term that a log line announces, or None."""
-    found = _match_log_line(patterns or list_log_patterns(""), "role", line)
+    found = _match_log_line(patterns, "role", line)
     return found and (found[1], int(found[2]))
 
 

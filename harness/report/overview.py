@@ -42,8 +42,6 @@ from splitbrain.harness.store import FAILED, Results
 from splitbrain.harness.store.anomalies import rank_anomalies
 from splitbrain.harness.store.spec import IDLE
 from splitbrain.harness.terminal import make_printable
-from splitbrain.harness.workload_profile import find_profile
-from splitbrain.harness.worlds.catalogue import get_world_traits
 
 _STATUSES = {"valid": "promise kept", "allowed": "promise, with an allowed exception"}
 _REJECTIONS = {
@@ -92,7 +90,7 @@ class Overview:
         if (test := self.run.test) is None:
             return ""
         system = f"{test.system} with the deliberate bug {test.bug}" if test.bug else test.system
-        where = get_world_traits(test.world).description or f"in the world {test.world}"
+        where = test.world_traits.description or f"in the world {test.world}"
         return f"{system}, {where}. {self.topology.describe()}."
 
     def describe_clients(self) -> str:
@@ -108,7 +106,7 @@ class Overview:
         }
         outcomes = join_words([f"{count:,} {word}" for word, count in counts.items() if count])
         totals = f"{pluralize(results.operations, 'operation')} in {format_duration(results.seconds)}"
-        activity = test.workload != IDLE and (test.activity or find_profile(test.workload).activity)
+        activity = test.workload != IDLE and test.activity
         sentences = [
             f"They {activity}." if activity else "",
             f"{totals}: {outcomes}.",

@@ -8,7 +8,6 @@ from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.report.run_files import StoredRun
 from splitbrain.harness.report.story import Story
 from splitbrain.harness.store.setup_record import SetupRecord
-from splitbrain.harness.workload_profile import find_profile
 
 _EXAMPLES: dict[str, dict[str, object]] = {
     "write": {"key": "k", "value": 1},
@@ -29,7 +28,7 @@ def describe_client(run: StoredRun, setup: SetupRecord) -> tuple[str, list[str]]
     if run.test is None or not run.nodes or (node := run.nodes[0]) not in setup.nodes:
         return explanation, []
     target = {"node": node, "address": setup.nodes[node].address}
-    needed = {*find_profile(run.test.workload).requests}
+    needed = {*run.test.client_functions}
     if not needed <= _EXAMPLES.keys():
         return explanation, []
     requests = [{**target, "f": f, **arguments} for f, arguments in _EXAMPLES.items() if f in needed]

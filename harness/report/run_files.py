@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from datetime import datetime, timedelta
+from datetime import datetime
 from pathlib import Path
 from typing import TypeVar
 
@@ -23,6 +23,7 @@ from splitbrain.harness.faults.timeline import SCRIPT, SCRIPT_CALL
 from splitbrain.harness.history import BrokenHistory, History
 from splitbrain.harness.history.op import InvalidEventLine, decode_lines
 from splitbrain.harness.records import node_files
+from splitbrain.harness.records.leadership import LeadershipRecord
 from splitbrain.harness.secrecy import Secrets
 from splitbrain.harness.store import (
     ADAPTER,
@@ -48,11 +49,10 @@ from splitbrain.harness.store.repeats import Repeats
 from splitbrain.harness.store.run_directory import explain_absent_history
 from splitbrain.harness.store.setup_record import SetupRecord
 from splitbrain.harness.store.upgrade.failure_names import list_matching_keys
-from splitbrain.harness.store.upgrade.runs import add_error_codes, add_excuses
+from splitbrain.harness.store.upgrade.runs import add_error_codes, add_excuses, estimate_start_time
 
 _Record = TypeVar("_Record")
 _TEXT_MAX = 100_000
-_SETUP_MAX = timedelta(minutes=5)
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,27 +117,20 @@ class StoredRun:
         return self.test.system if self.test else ""
 
     @property
-    def start_time(self) -> datetime | None:
-        """The wall-clock time at which the history began. It is used to align the logs with the history.
+    def leadership(self) -> LeadershipRecord:
+        return self.test.leadership if self.test else LeadershipRecord()
 
-        With `--speed` or a crash image, test.json has this time. Otherwise it is computed as the history
-        file's modification time minus the history's duration. If the result is implausible, for example
-        because the file was copied, the run's start time in test.json is used instead. That time is too early
-        by the length of the set-up.
-        """
+    @property
+    def start_time(self) -> datetime | None:
+        """The wall-clock time at which the history began. It is used to align the logs with the history."""
+        if self.test is None:
+            return None
         try:
-            if self.test is not None and self.test.cluster_started is not None:
+            if self.test.cluster_started is not None:
                 return datetime.fromisoformat(self.test.cluster_started)
-            started = datetime.fromisoformat(self.test.started if self.test is not None else "")
-            written = (self.directory / "history.jsonl").stat().st_mtime
+            return estimate_start_time(self.test, self.history, self.directory)
         except (OSError, ValueError):
             return None
-        if started.tzinfo is None or self.history is None or not len(self.history):
-            return None
-        began = datetime.fromtimestamp(written, started.tzinfo) - timedelta(
-            microseconds=int(self.history.time[-1]) // 1000
-        )
-        return began if timedelta(seconds=-1) <= began - started <= _SETUP_MAX else started
 
     @property
     def nodes(self) -> tuple[str, ...]:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from datetime import datetime, timedelta
 
 from splitbrain.harness.faults.timeline import list_injected_faults
-from splitbrain.harness.registry import list_log_patterns
 from splitbrain.harness.report import log_events, logs
 from splitbrain.harness.report.log_times import list_skewed_periods, read_timestamp
 from splitbrain.harness.report.run_files import StoredRun
@@ -43,7 +42,7 @@ def _find_virtual_start_time(run: StoredRun, found: list[logs.Log]) -> datetime 
     for step in run.steps:
         traced.setdefault((step.node, step.role, step.term), step.at)
     starts = []
-    patterns = list_log_patterns(run.system)
+    patterns = run.leadership.list_log_patterns()
     for log in found:
         for line in log.lines:
             role = log_events.parse_role_change(line, patterns)

@@ -26,7 +26,6 @@ from splitbrain.harness.store.fallback import format_fallback_notices
 from splitbrain.harness.store.public_files import PublicFiles
 from splitbrain.harness.store.signatures import list_symptom_keys
 from splitbrain.harness.store.standings import is_open
-from splitbrain.harness.worlds.catalogue import get_world_traits
 
 if TYPE_CHECKING:
     import numpy as np
@@ -107,7 +106,6 @@ def _render(analysis: Analysis, *, has_issue: bool) -> str:
         responses=responses.summarize_responses(run),
         log_errors=_list_log_errors(run),
         isolation=read_isolation_notes(run),
-        world=get_world_traits(run.test.world if run.test else None),
         models=list(formatting.describe_consistency_models(run.results)),
         command=command,
         trust_advice=advise_on_trust(command, run.directory),

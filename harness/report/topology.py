@@ -6,10 +6,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from splitbrain.harness.faults.kinds.narration import join_words
-from splitbrain.harness.registry import find_adapter_class
 from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.report.run_files import StoredRun
-from splitbrain.harness.systems.declared import get_leadership
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,7 +28,7 @@ class Topology:
         for node in run.nodes:
             name = options.get_datacenter_of(node) if options.datacenters > 1 else ""
             datacenters.setdefault(name, []).append(node)
-        if not get_leadership(find_adapter_class(run.system, may_import=False)).has_client_agents:
+        if not run.leadership.has_client_agents:
             return cls(datacenters)
         agents = (node for nodes in datacenters.values() for node in nodes[options.servers :])
         return cls(datacenters, frozenset(agents))

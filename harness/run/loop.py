@@ -85,7 +85,7 @@ from splitbrain.harness.store.records import CUT_OFF
 from splitbrain.harness.store.run_directory import UNFINISHED
 from splitbrain.harness.systems import LEADER_SECONDS
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.declared import get_log_patterns, list_third_party_nodes
+from splitbrain.harness.systems.declared import list_third_party_nodes
 from splitbrain.harness.systems.described.system import DescribedSystem
 from splitbrain.harness.systems.finding_rules import get_finding_rules
 from splitbrain.harness.systems.readiness import is_running_or_restarting
@@ -245,7 +245,7 @@ class _TestRunner:
         self.inspection: asyncio.Task[None] | None = None
         self.problems = Problems(list_third_party_nodes(test.system, test.options))
         self.collector = SecretCollector(test, directory)
-        self.exits = CrashTracker(get_log_patterns(test.system), self.collector.secrets)
+        self.exits = CrashTracker(test.system.log_patterns, self.collector.secrets)
         self.exits.start_lines = test.resumption.start_lines if test.resumption else {}
         self.exits.expected_symptom = test.expected_symptom
         self.exits.services = map_services(test.nodes, test.options.roles)
@@ -533,12 +533,8 @@ class _TestRunner:
                 store.record_system_version(self.directory, version)
 
     def _record_cluster_start_time(self, speed: ClusterTimeScale, recorder: Recorder) -> None:
-        """In a run with `--speed`, store the cluster's wall-clock time in test.json as its start time.
-
-        Such a cluster's clock runs ahead of the machine's, and the report needs it to align the logs.
-        A resumed run needs it too, because its history began before the run.
-        """
-        if speed.factor != 1 or self.test.resumption is not None:
+        """Store what the cluster's clock showed when the history began. The report aligns the logs by it."""
+        if not self.test.is_simulated:
             began_ns = speed.to_cluster_ns(time.time_ns()) - recorder.now()
             with suppress(StoreError):  # writing the history reports a full disk
                 store.record_cluster_start_time(self.directory, began_ns)

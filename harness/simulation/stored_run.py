@@ -7,7 +7,9 @@ from pathlib import Path
 from splitbrain.harness import registry, store
 from splitbrain.harness.assembly import build_checkers, build_test
 from splitbrain.harness.history import History, encode
-from splitbrain.harness.results import check_and_write_results, write_results_and_report
+from splitbrain.harness.portable import write_new_record
+from splitbrain.harness.results import write_results_and_report
+from splitbrain.harness.run.checking import check_history_and_decide_outcome
 from splitbrain.harness.runner import Run, write_record
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.simulation.sweep import SeedResult, SeedResultWithHistory
@@ -32,7 +34,10 @@ def store_run(directory: Path, record: TestRecord, seed_result: SeedResultWithHi
                 scenario.write(played.scenario, directory / "scenario.json")
         except OSError as error:
             raise store.make_unwritable_error(directory, error) from error
-        check_and_write_results(directory, history, build_checkers(test), problems, test.nemesis.safety_only)
+        results = check_history_and_decide_outcome(
+            history, build_checkers(test), problems, test.nemesis.safety_only
+        )
+        write_results_and_report(directory, results)
 
 
 def store_core_run(directory: Path, record: TestRecord, result: SeedResult) -> None:
@@ -48,5 +53,5 @@ def store_core_run(directory: Path, record: TestRecord, result: SeedResult) -> N
         counts={},
         seconds=result.seconds,
     )
-    store.write_test_record(directory, record)
+    write_new_record(directory, record)
     write_results_and_report(directory, results)

@@ -3,11 +3,13 @@
 A file without a version has version 1.
 """
 
-TEST = 7
+TEST = 8
 """test.json. Format 1 has no `judging`; `harness.execution.recheck` completes it. Format 2 has no
 `judging.evidence`, `share`, `roles` or options for Kubernetes, format 3 no `egress` or
 `said.works_without_messages`, format 4 no `fallback` or `origin`, and format 5 no `said.membership.wan`,
-and no `covers_clean_stops` in exemptions. Format 6 has no `lease` or `permits_loss` in its promise."""
+and no `covers_clean_stops` in exemptions. Format 6 has no `lease` or `permits_loss` in its promise.
+Format 7 has no `leadership`, `drives_application`, `client_functions` or `own_world`, and `cluster_started`
+only at a higher speed or in a crash image."""
 VERDICTS = 7
 """verdicts.json. Format 1 has no `tested`, `untested` or codes.
 Format 2 names crashes as release 0.3.0 did. Format 3 has no excuses, and names failures in English.
@@ -43,9 +45,9 @@ SECRET_INDEX = 1
 """A line of redactions.jsonl."""
 PRIVATE_OPTIONS = 1
 """nodes/options.json."""
-CRASH_IMAGE = 4
+CRASH_IMAGE = 5
 """crash.image. Its first line holds the version. Format 1 has an English name in place of a key,
-format 2 always has the nodes' files, and format 3 has no `start_lines`."""
+format 2 always has the nodes' files, format 3 has no `start_lines`, and format 4 a test.json of format 7."""
 PLACES = 2
 """A table in places/. Format 1 has no services and no `recorded`, and masks only the numbers in a call."""
 EMBEDDED_RUN = 2

@@ -9,8 +9,10 @@ from typing import Literal
 import msgspec
 
 from splitbrain.harness.log_errors.record import LoggedError
+from splitbrain.harness.records.leadership import LeadershipRecord
 from splitbrain.harness.records.options import Options, Roles
 from splitbrain.harness.records.promises import MembershipBounds, Promise
+from splitbrain.harness.records.world_traits import WorldTraits, get_built_in_traits
 from splitbrain.harness.store import formats
 from splitbrain.harness.store.exits import ExitRecord
 from splitbrain.harness.store.spec import Spec
@@ -65,8 +67,7 @@ class AdapterAndWorldPropertiesRecord(msgspec.Struct, kw_only=True):
     replicated: bool
     capabilities: list[str]
     """The capabilities of the world and the adapter."""
-    works_without_messages: bool | None = None
-    """None before format 4."""
+    works_without_messages: bool = False
     origins: dict[str, str] = {}
     """Where each time bound comes from, by its key (`declared.describe_bound`). Empty before format 4."""
     recovery_limit: float | None = None
@@ -119,7 +120,7 @@ class TestRecord(Spec, frozen=True, kw_only=True):
     started: str
     """Local time with offset, ISO 8601."""
     cluster_started: str | None = None
-    """At a higher speed or in a crash image, the cluster's time at which the history began. ISO 8601."""
+    """The cluster's time at which the history began, in ISO 8601. It aligns the logs with the history."""
     command: list[str]
     """The command that reproduces the run, including its seed."""
     adopted: bool = False
@@ -149,9 +150,20 @@ class TestRecord(Spec, frozen=True, kw_only=True):
     requests: dict[str, str] = msgspec.field(default_factory=dict)
     """The HTTP method and path of each of the workload's requests in a system file, for the report."""
     activity: str = ""
-    """What the workload's clients do. A report cannot ask a user's workload, which it must not import."""
+    """What the workload's clients do."""
+    drives_application: bool = False
+    """Whether the workload sends a system file's `[operations]`."""
+    client_functions: list[str] = msgspec.field(default_factory=list)
+    """The functions that the workload needs of a client program."""
+    leadership: LeadershipRecord = LeadershipRecord()
+    own_world: WorldTraits | None = None
+    """The traits of a user's world."""
     capacity: CapacityRecord | None = None
     """If the set-up has measured it, `rate`, `operation_timeout` and `command` have the chosen values."""
+
+    @property
+    def world_traits(self) -> WorldTraits:
+        return self.own_world or get_built_in_traits(self.world)
 
     def build_system_options(self, nodes: Sequence[str], *, adopted: bool = False) -> Options:
         return replace(super().build_system_options(nodes, adopted=adopted), roles=self.roles)

@@ -12,7 +12,6 @@ from typing import TypeVar
 
 import msgspec
 
-from splitbrain.harness import portable
 from splitbrain.harness.secrecy import Secrets, process
 from splitbrain.harness.store import file_locks, marking, ownership, paths, redaction, secret_index
 from splitbrain.harness.store.errors import StoreError, make_unwritable_error
@@ -90,11 +89,7 @@ def hold_run_lock(directory: Path) -> Iterator[None]:
 def write_test_record(directory: Path, record: TestRecord) -> None:
     """Write the record to the run's test.json, with its secrets hidden. Raises StoreError."""
     secrets = process.get_run_secrets(directory) or Secrets()
-    public = redaction.hide_in_record(record, secrets)
-    if record.origin is None or record.origin.is_resolved:
-        origin = portable.build_record_origin(record, directory)
-        public = msgspec.structs.replace(public, origin=origin)
-    write(directory / "test.json", public)
+    write(directory / "test.json", redaction.hide_in_record(record, secrets))
 
 
 def write_results(directory: Path, results: Results) -> None:
@@ -121,11 +116,6 @@ def hide_secrets_in_results(directory: Path, results: Results) -> Secrets:
 def read_test_record(directory: Path) -> TestRecord:
     """Read test.json. Raises StoreError."""
     return read(directory / "test.json", TestRecord)
-
-
-def read_runnable_record(directory: Path) -> TestRecord:
-    """Read test.json with its hidden options and this checkout's paths, to repeat it. Raises StoreError."""
-    return portable.resolve(redaction.restore_options(read_test_record(directory), directory), directory)
 
 
 def explain_absent_history(record: TestRecord | None) -> str:

@@ -6,26 +6,12 @@ from collections.abc import Mapping
 from difflib import get_close_matches
 from typing import TypeVar
 
-from splitbrain.harness.records.log_patterns import LogPatterns
 from splitbrain.harness.records.options import Options
 from splitbrain.harness.records.promises import Promise
 from splitbrain.harness.systems.abilities import HasThirdPartyNodes, Maintainable, RestrictsMaintenance
-from splitbrain.harness.systems.leadership import Leadership
 from splitbrain.harness.systems.system import System
 
 _Value = TypeVar("_Value")
-
-
-def can_work_without_messages(system: object) -> bool:
-    return bool(_get(system, "works_without_messages", bool))
-
-
-def get_log_patterns(system: object) -> LogPatterns | None:
-    return _get(system, "log_patterns", LogPatterns)
-
-
-def get_leadership(system: object) -> Leadership:
-    return _get(system, "leadership", Leadership) or Leadership()
 
 
 def list_maintenance_operations(system: object, options: Options) -> list[str]:

@@ -6,6 +6,9 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from splitbrain.harness.records.leadership import LeadershipRecord, format_pattern
+from splitbrain.harness.records.log_patterns import EVENTS, LogPatterns
+
 
 @dataclass(frozen=True, slots=True)
 class Leadership:
@@ -22,3 +25,16 @@ class Leadership:
     """Whether the nodes' logs include a coordinator's, such as etcd's, which has its own leader."""
     has_client_agents: bool = False
     """Whether only the first `--servers` nodes of each datacenter are servers, which can lead."""
+
+    def to_record(self, log_patterns: LogPatterns | None) -> LeadershipRecord:
+        """Return what a run stores of this and of the adapter's `log_patterns`."""
+        events = {name: getattr(log_patterns, name, None) for name in EVENTS}
+        return LeadershipRecord(
+            title=self.title,
+            announcement=self.announcement and format_pattern(self.announcement),
+            has_routing_clients=self.has_routing_clients,
+            group_by_workload=dict(self.group_by_workload),
+            has_foreign_raft_logs=self.has_foreign_raft_logs,
+            has_client_agents=self.has_client_agents,
+            event_patterns={name: format_pattern(pattern) for name, pattern in events.items() if pattern},
+        )

@@ -20,7 +20,7 @@ class RecordedSystem(System):
         self.name = name
         self._workload = workload
         self._said = said
-        self.works_without_messages = bool(said.works_without_messages)
+        self.works_without_messages = said.works_without_messages
         self.bound_origins = said.origins
         self.recovery_limit_seconds = said.recovery_limit
 

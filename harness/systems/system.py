@@ -57,10 +57,7 @@ class System(Protocol):
     """The workloads that pytest runs by default, if the system promises none of the general ones."""
     log_patterns: LogPatterns | None = None
     """The log lines from which the report draws elections and changes of membership, and the lines that
-    fail a run or are ignored.
-
-    A report imports no user's adapter, so one that is rebuilt in another process lacks this and `leadership`.
-    """
+    fail a run or are ignored."""
     failing_findings: Sequence[str] = ()
     """The kinds of finding that fail a run: "latency", "busy-loop", "leak" or "forced-stop"."""
     ignored_findings: Sequence[str] = ()

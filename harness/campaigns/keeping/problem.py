@@ -23,6 +23,7 @@ from splitbrain.harness.kept.extent import Loss, measure_extent
 from splitbrain.harness.kept.matching import is_anomaly, match_run
 from splitbrain.harness.kept.needs import are_needs_met, drop_wider_needs, label_step, name_effect
 from splitbrain.harness.options import WrongOption
+from splitbrain.harness.portable import read_runnable_record
 from splitbrain.harness.store import Results, TestRecord, night, run_directory
 from splitbrain.harness.store.failure_kinds import (
     CRASH,
@@ -222,7 +223,7 @@ def _read_failed_run(path: Path, directory: Path) -> tuple[TestRecord, Results]:
         raise WrongOption(f"{path}: the run has no verdict; let it end, or use `splitbrain check`") from None
     if results.outcome not in store.FAILED:
         raise WrongOption(f"{path}: the run's outcome is {results.outcome}, so it has no failure to keep")
-    record = run_directory.read_runnable_record(directory)
+    record = read_runnable_record(directory)
     if why := run_directory.explain_absent_history(record):
         raise WrongOption(f"{path}: it cannot be kept. {why}")
     if record.nemesis == SCRIPT:
@@ -250,7 +251,7 @@ def _add_reruns(problem: Problem, repeated: RepeatedFailure) -> None:
             problem.add_related_keys(seen)
             problem.sightings.append(problem.labels)
             problem.directory, problem.labels = seen.directory, labels
-            problem.record = run_directory.read_runnable_record(seen.directory)
+            problem.record = read_runnable_record(seen.directory)
     if problem.without_faults == "same failure":
         problem.sightings.append(frozenset())
 

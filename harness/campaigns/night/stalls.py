@@ -12,6 +12,7 @@ from splitbrain.harness.campaigns.night import plan, trial
 from splitbrain.harness.campaigns.night.runs import record_outcome
 from splitbrain.harness.campaigns.night.simulated_order import build_seed_record, build_sweep_plan
 from splitbrain.harness.options import rerun, resolve
+from splitbrain.harness.portable import write_new_record
 from splitbrain.harness.results import write_results_and_report
 from splitbrain.harness.store import ProblemRecord, Results, TestRecord
 from splitbrain.harness.store.night import EntryRecord, RunRecord, TrialRecord
@@ -37,7 +38,7 @@ def record_stall(entry: EntryRecord, reason: str, root: Path, *, earlier_runs: i
     if run.folder is None or not (root / run.folder / "test.json").exists():
         record = _build_test_record(entry, run, root, is_trial)
         run.folder = run.folder or store.create_run_directory(root, record.name).relative_to(root).as_posix()
-        store.write_test_record(root / run.folder, record)
+        write_new_record(root / run.folder, record)
     results = read_or_store_results(root / run.folder, reason)
     record_outcome(entry, run, results)
     if is_trial:

@@ -1,6 +1,7 @@
 """Everything that knows what earlier releases stored. No other module asks for a file's version.
 
     documents      `upgrade`, which every reader calls before it decodes a file
+    declarations   what old runs did not store of their adapters and workloads
     runs           the corrections that need several files of a run
     messages       the codes that old files have only as words
     failure_names  the English names that failures had before they had keys

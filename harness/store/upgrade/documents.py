@@ -24,6 +24,7 @@ from splitbrain.harness.store.records import FAILED, Results
 from splitbrain.harness.store.spec import UNKNOWN_ORIGIN
 from splitbrain.harness.store.upgrade import messages
 from splitbrain.harness.store.upgrade.bug_names import NEW_BUG_NAMES
+from splitbrain.harness.store.upgrade.declarations import add_declarations
 from splitbrain.harness.store.upgrade.failure_names import list_matching_keys, translate_name
 
 _Fields = dict[str, Any]
@@ -124,6 +125,8 @@ def _upgrade_test(test: _Fields, version: int) -> None:
         test["judging"] |= {"collects_evidence": version >= 3, "judges_convergence": False}
     if version < 5:
         test["origin"] = test.get("origin") or UNKNOWN_ORIGIN
+    if version < 8:
+        add_declarations(test)
 
 
 def _upgrade_scenario(scenario: _Fields, version: int) -> None:

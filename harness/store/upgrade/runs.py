@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from datetime import datetime, timedelta
+from pathlib import Path
+
 from msgspec.structs import replace
 
 from splitbrain.harness.faults.timeline import (
@@ -14,6 +17,7 @@ from splitbrain.harness.store.records import Results, TestRecord
 from splitbrain.harness.store.upgrade.messages import derive_error_code
 from splitbrain.harness.verdict import Excuse
 
+_SETUP_MAX = timedelta(minutes=5)
 _UNSURVIVABLE = Excuse("exemption", "unsurvivable-fault", "The node need not survive the fault that hit it.")
 
 
@@ -52,3 +56,17 @@ def correct_outcome(test: TestRecord, results: Results) -> Results:
         and not results.problems
     )
     return replace(results, outcome="allowed") if is_allowed else results
+
+
+def estimate_start_time(test: TestRecord, history: History | None, directory: Path) -> datetime | None:
+    """Return when the history began, which releases up to 0.7.0 did not store. Raises OSError or ValueError.
+
+    That is the history's duration before its file was last written. If the file was copied since, the run's
+    start stands in, which is too early by the length of the set-up. A simulated run has no such time.
+    """
+    started = datetime.fromisoformat(test.started)
+    if started.tzinfo is None or history is None or not len(history) or test.world_traits.is_simulated:
+        return None
+    written = datetime.fromtimestamp((directory / "history.jsonl").stat().st_mtime, started.tzinfo)
+    began = written - timedelta(microseconds=int(history.time[-1]) // 1000)
+    return began if timedelta(seconds=-1) <= began - started <= _SETUP_MAX else started

@@ -6,11 +6,14 @@ import re
 from datetime import UTC, datetime
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from splitbrain.harness.history import History, Op
+from splitbrain.harness.records.leadership import LeadershipRecord
 from splitbrain.harness.records.log_patterns import LogPatterns
 from splitbrain.harness.report import log_events, logs
+from splitbrain.harness.systems.leadership import Leadership
 
 BEGAN = datetime(2026, 3, 1, 12, 0, 0, tzinfo=UTC)
 
@@ -137,21 +140,21 @@ def test_a_role_ends_with_a_crash_inside_a_fault(kind, stop, ends, tmp_path: Pat
     assert [step.at for step in log_events.extract_protocol_events(logs, history) if step.ended] == ends
 
 
-class Adapter:
-    log_patterns = LogPatterns(role=re.compile(r"now (\w+) of epoch (\w+)"))
-
-
-def test_a_loaded_adapter_declares_its_patterns(tmp_path):
+def test_an_adapters_patterns_are_stored_with_their_flags(tmp_path):
+    declared = LogPatterns(role=re.compile(r"NOW (\w+) of epoch (\w+)", re.IGNORECASE))
+    stored = msgspec.json.decode(msgspec.json.encode(Leadership().to_record(declared)), type=LeadershipRecord)
     lines = [log(tmp_path, "n1", "01 now leader of epoch 4", "02 now leader of epoch none")]
-    (event,) = log_events.extract_protocol_events(lines, None, f"{__name__}:Adapter")
+    (event,) = log_events.extract_protocol_events(lines, None, stored.list_log_patterns())
     assert (event.role, event.term) == ("leader", 4)
 
 
-def test_no_adapter_is_imported_for_its_patterns(tmp_path, monkeypatch):
-    (tmp_path / "unloaded.py").write_text("raise SystemExit")
-    monkeypatch.syspath_prepend(tmp_path)
-    lines = [log(tmp_path, "n1", "01 became leader at term 3")]
-    assert log_events.extract_protocol_events(lines, None, "unloaded:Adapter")
+@pytest.mark.parametrize(
+    "fields",
+    [{"announcement": "("}, {"event_patterns": {"role": "no groups"}}, {"event_patterns": {"x": "y"}}],
+)
+def test_a_damaged_stored_pattern_is_refused(fields):
+    with pytest.raises(msgspec.ValidationError):
+        msgspec.convert(fields, LeadershipRecord)
 
 
 def test_a_pattern_without_its_groups_is_refused():

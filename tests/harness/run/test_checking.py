@@ -17,7 +17,7 @@ from splitbrain.harness import report, store
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.kernels.cache import COMPILATION
 from splitbrain.harness.kernels.timing import OVERHEAD
-from splitbrain.harness.results import check_and_write_results
+from splitbrain.harness.results import write_results_and_report
 from splitbrain.harness.run.checking import (
     check_history_and_decide_outcome,
     run_checker_with_timeout,
@@ -101,14 +101,16 @@ def test_a_run_without_a_report_is_not_green_and_keeps_its_verdict(
         raise OSError("the disk is full")
 
     monkeypatch.setattr(report, "write", write)
-    results = check_and_write_results(tmp_path, HISTORY, [checker], [])
+    results = write_results_and_report(tmp_path, check_history_and_decide_outcome(HISTORY, [checker], []))
     assert results.outcome == outcome
     assert [one.message for one in results.problems] == ["no report: OSError: the disk is full"]
     assert store.read_results(tmp_path) == results
 
 
 def test_a_run_whose_verdicts_cannot_be_written_is_not_green(tmp_path: Path) -> None:
-    results = check_and_write_results(tmp_path / "gone", HISTORY, [VALID], [])
+    results = write_results_and_report(
+        tmp_path / "gone", check_history_and_decide_outcome(HISTORY, [VALID], [])
+    )
     assert results.outcome == "unknown" and "verdicts.json" in results.summary
 
 
