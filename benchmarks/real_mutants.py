@@ -22,7 +22,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from splitbrain.harness import store
-from splitbrain.harness.store.failure_kinds import CRASH, DIVERGED, LOST_WRITE, STALE_READ, get_kind
+from splitbrain.harness.records.failure_kinds import CRASH, DIVERGED, LOST_WRITE, STALE_READ, get_kind
 from splitbrain.harness.store.signatures import list_keys
 from tests.support.mutants import catalogue
 from tests.support.mutants.document import ON_REAL_PROCESSES, write_section

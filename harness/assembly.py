@@ -28,6 +28,7 @@ from splitbrain.harness.faults.survival import find_unknown_kind_error
 from splitbrain.harness.records.availability import AvailabilityPromise
 from splitbrain.harness.records.losable_nodes import find_unknown_entry_error
 from splitbrain.harness.records.options import Roles
+from splitbrain.harness.records.spec import IDLE
 from splitbrain.harness.records.system_files import is_system_file
 from splitbrain.harness.records.world_traits import BUILT_IN_TRAITS
 from splitbrain.harness.store import (
@@ -37,7 +38,6 @@ from splitbrain.harness.store import (
     TestRecord,
     VerdictSettingsRecord,
 )
-from splitbrain.harness.store.spec import IDLE
 from splitbrain.harness.systems import declared
 from splitbrain.harness.systems.abilities import AddsRequiredSettings, StaysAvailable, SurvivesSomeFaults
 from splitbrain.harness.systems.addresses import check_plan_for_fixed_addresses
@@ -46,7 +46,7 @@ from splitbrain.harness.workload_profile import get_profile
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
 if TYPE_CHECKING:
-    from splitbrain.harness.store.spec import Spec
+    from splitbrain.harness.records.spec import Spec
     from splitbrain.harness.systems import Options, Promise, System
     from splitbrain.harness.test import Checker, Nemesis, Package, Test, Workload
     from splitbrain.harness.worlds import World
@@ -737,7 +737,7 @@ def explain_short_time_limit(spec: Spec, test: Test) -> str | None:
 
 def explain_missing_promise(test: Test) -> str | None:
     """Return a message if the system makes no promise for the test's workload, or else None."""
-    from splitbrain.harness.store.spec import generate_node_names
+    from splitbrain.harness.records.spec import generate_node_names
 
     if test.promise is not None:
         return None

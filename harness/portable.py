@@ -26,6 +26,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from splitbrain.harness.records.spec import UNKNOWN_ORIGIN, BaseSpec, Origin
 from splitbrain.harness.records.system_files import is_system_file
 from splitbrain.harness.spec_paths import (
     AnySpec,
@@ -37,7 +38,6 @@ from splitbrain.harness.spec_paths import (
     replace_fields,
 )
 from splitbrain.harness.store import TestRecord, checkouts, read_test_record, redaction, write_test_record
-from splitbrain.harness.store.spec import UNKNOWN_ORIGIN, BaseSpec, Origin
 from splitbrain.harness.systems.described import SCRIPT_SUFFIXES
 
 PROJECT, PYTHON, VENV = "{project}", "{python}", "{venv}"

@@ -10,8 +10,8 @@ from typing import Any, Literal, TypeVar
 import msgspec
 
 from splitbrain.harness.records.options import is_setting
+from splitbrain.harness.records.spec import PLACEMENT_FIELDS, PROJECT_FIELDS, BaseSpec
 from splitbrain.harness.records.system_files import is_system_file
-from splitbrain.harness.store.spec import PLACEMENT_FIELDS, PROJECT_FIELDS, BaseSpec
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
 AnySpec = TypeVar("AnySpec", bound=BaseSpec)

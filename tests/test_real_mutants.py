@@ -4,7 +4,7 @@ import pytest
 
 from benchmarks import real_mutants
 from benchmarks.real_mutants import MUTANTS, Mutant, Run
-from splitbrain.harness.store.failure_kinds import KINDS, get_kind
+from splitbrain.harness.records.failure_kinds import KINDS, get_kind
 
 MUTANT = Mutant(0, "NeverSyncs", "set", "power", ("lost-write", "crash", "watch:late-wake-up"))
 

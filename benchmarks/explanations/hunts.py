@@ -13,8 +13,8 @@ from threading import Event
 from benchmarks.explanations.cases import Case
 from benchmarks.known_bugs.hunts import HuntError
 from splitbrain.harness import store
+from splitbrain.harness.records.failure_kinds import format_title
 from splitbrain.harness.store import night, signatures
-from splitbrain.harness.store.failure_kinds import format_title
 
 FAULTS_MIN = 5
 OUTPUT = "output.txt"

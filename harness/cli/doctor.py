@@ -13,7 +13,7 @@ from splitbrain.harness.cli._output import print_line, print_lines
 from splitbrain.harness.cli.machine_output import add_json_option
 from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
-from splitbrain.harness.store.spec import generate_node_names
+from splitbrain.harness.records.spec import generate_node_names
 from splitbrain.harness.systems import Options
 from splitbrain.harness.worlds import ConfigurableWorld, SetupError, World
 from splitbrain.harness.worlds.catalogue import get_world_traits

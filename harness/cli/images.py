@@ -28,11 +28,12 @@ from splitbrain.harness.faults.kinds.narration import Narration
 from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import History
 from splitbrain.harness.options import WrongOption
+from splitbrain.harness.records import formats
+from splitbrain.harness.records.failure_kinds import format_title
 from splitbrain.harness.results import write_results_and_report
 from splitbrain.harness.run.checking import pick_most_severe_outcome
-from splitbrain.harness.store import Results, formats, marking, redaction
+from splitbrain.harness.store import Results, marking, redaction
 from splitbrain.harness.store.errors import UnwritableStore
-from splitbrain.harness.store.failure_kinds import format_title
 from splitbrain.harness.store.run_directory import CRASH_IMAGE
 from splitbrain.harness.store.signatures import shows_symptom
 from splitbrain.harness.trust import TrustRequired

@@ -58,6 +58,8 @@ from splitbrain.harness.faults.timeline import SCRIPT
 from splitbrain.harness.history import History
 from splitbrain.harness.options import WrongOption
 from splitbrain.harness.portable import read_runnable_record
+from splitbrain.harness.records.failure_kinds import format_title
+from splitbrain.harness.records.spec import BaseSpec
 from splitbrain.harness.report.embedded_run import is_restored
 from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.report.responses import format_response_lines
@@ -67,10 +69,8 @@ from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.scenarios.scenario import Scenario
 from splitbrain.harness.secrecy import note_secrets
 from splitbrain.harness.store import marking, night, ownership, paths, redaction
-from splitbrain.harness.store.failure_kinds import format_title
 from splitbrain.harness.store.failures import list_all_failures
 from splitbrain.harness.store.signatures import list_keys
-from splitbrain.harness.store.spec import BaseSpec
 from splitbrain.harness.store.upgrade.failure_names import (
     list_matching_keys,
     map_symptom_names,

@@ -37,7 +37,8 @@ from splitbrain.harness.crash_images.reduction import list_causes
 from splitbrain.harness.crash_images.relocation import STAND_IN, relocate_node_files
 from splitbrain.harness.history import History, json_text
 from splitbrain.harness.history.op import encode
-from splitbrain.harness.store import StoreError, TestRecord, checkouts, formats, run_directory
+from splitbrain.harness.records import formats
+from splitbrain.harness.store import StoreError, TestRecord, checkouts, run_directory
 from splitbrain.harness.store.errors import make_unwritable_error
 from splitbrain.harness.store.upgrade import reject_newer_format, upgrade
 from splitbrain.harness.test import Test

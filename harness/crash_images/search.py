@@ -48,7 +48,7 @@ from splitbrain.harness.crash_images.recording import NoImages, Recording
 from splitbrain.harness.crash_images.second_crashes import SecondCrashes
 from splitbrain.harness.crash_images.signs import Signs
 from splitbrain.harness.crash_images.triage import Check, Observation, Tally, Triage
-from splitbrain.harness.store.failure_kinds import CRASH, join_key
+from splitbrain.harness.records.failure_kinds import CRASH, join_key
 from splitbrain.harness.store.signatures import choose_title
 from splitbrain.harness.workers import cutoff
 from splitbrain.harness.workers.expectation import ORDINARY_SECONDS, expect

@@ -50,11 +50,11 @@ from splitbrain.harness.judge.losses import count_losses, is_far_larger, list_lo
 from splitbrain.harness.judge.resumed import UNREAD
 from splitbrain.harness.judge.third_party import report_findings
 from splitbrain.harness.log_errors.record import LoggedError
+from splitbrain.harness.records.failure_kinds import LOST_WRITE, format_title, get_kind
+from splitbrain.harness.records.standings import Standing
 from splitbrain.harness.store import Results
 from splitbrain.harness.store.anomalies import list_deciding_problems, list_deciding_verdicts
-from splitbrain.harness.store.failure_kinds import LOST_WRITE, format_title, get_kind
 from splitbrain.harness.store.signatures import NOT_RECOVERED, list_keys
-from splitbrain.harness.store.standings import Standing
 from splitbrain.harness.verdict import Verdict
 
 REPEATS = 2

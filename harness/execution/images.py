@@ -36,6 +36,9 @@ from splitbrain.harness.judge.images import note_portability_finding
 from splitbrain.harness.judge.judgement import amend_results
 from splitbrain.harness.kernels import dispatch
 from splitbrain.harness.portable import read_runnable_record
+from splitbrain.harness.records.failure_kinds import format_title
+from splitbrain.harness.records.run import UNCONFIRMED
+from splitbrain.harness.records.standings import Standing
 from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.report.image_coverage import describe_image_coverage
 from splitbrain.harness.results import write_results_and_report
@@ -49,13 +52,10 @@ from splitbrain.harness.store import (
     run_directory,
     setup_record,
 )
-from splitbrain.harness.store.failure_kinds import format_title
 from splitbrain.harness.store.night import ImageStatistics
-from splitbrain.harness.store.records import UNCONFIRMED
 from splitbrain.harness.store.run_directory import CRASH_IMAGE, LOCK, UNCONFIRMED_IMAGE
 from splitbrain.harness.store.setup_record import SetupRecord
 from splitbrain.harness.store.signatures import list_keys, split_by_symptom
-from splitbrain.harness.store.standings import Standing
 from splitbrain.harness.store.unfinished import IMAGE_SCRATCH, build_unfinished_problem, remove_scratch_files
 from splitbrain.harness.terminal import make_printable
 from splitbrain.harness.verdict import Verdict

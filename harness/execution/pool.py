@@ -27,12 +27,12 @@ from splitbrain.harness.kept.needs import (
     list_labels_before,
 )
 from splitbrain.harness.kept.sightings import find_doubt, locate_losses
+from splitbrain.harness.records.run import Outcome
 from splitbrain.harness.run.recorder import UnwritableHistory
 from splitbrain.harness.scenarios.scenario import Scenario
 from splitbrain.harness.secrecy import hide_recent_secrets
 from splitbrain.harness.store import Results, paths
 from splitbrain.harness.store.errors import format_error_without_store_hint
-from splitbrain.harness.store.records import Outcome
 from splitbrain.harness.store.signatures import list_keys, list_red_failures
 from splitbrain.harness.workers.local import LocalPool
 from splitbrain.harness.workers.pool import Job, JobGroup

@@ -14,13 +14,13 @@ from splitbrain.harness.execution.inspection import pause_for_cluster_inspection
 from splitbrain.harness.execution.recheck import suggest_trust_flag
 from splitbrain.harness.history import History
 from splitbrain.harness.kernels.dispatch import extend_interpreter_budget
+from splitbrain.harness.records.standings import Standing
 from splitbrain.harness.run.compilation_progress import show_compilation_progress
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.progress import ProgressDisplay
 from splitbrain.harness.runner import Run, Supervisor, Watchers
 from splitbrain.harness.secrecy import HidingStream
 from splitbrain.harness.store import Results, TestRecord
-from splitbrain.harness.store.standings import Standing
 from splitbrain.harness.test import get_online_checkers
 from splitbrain.harness.workers.dask_counts import SharedCounts
 from splitbrain.harness.worlds import Cluster, ConfigurableWorld

@@ -171,7 +171,7 @@ def _warm_up_workload_checkers(workload: str) -> None:
 
 def _build_sample_record(workload: str) -> TestRecord:
     from splitbrain.harness.assembly import new_test_record
-    from splitbrain.harness.store.spec import Spec, generate_node_names
+    from splitbrain.harness.records.spec import Spec, generate_node_names
 
     return new_test_record(
         Spec(

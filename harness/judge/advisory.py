@@ -13,9 +13,9 @@ from msgspec.structs import replace
 
 from splitbrain.harness.faults.timeline import list_effective_faults
 from splitbrain.harness.history import History
+from splitbrain.harness.records.standings import describe_keys_beside_open
 from splitbrain.harness.store import FAILED, Results
 from splitbrain.harness.store.failures import list_all_failures
-from splitbrain.harness.store.standings import describe_keys_beside_open
 from splitbrain.harness.verdict import FINDINGS, Excuse, Verdict
 
 _EXCUSE = Excuse("exemption", "fixed-addresses", "The system does not promise to survive a new address.")

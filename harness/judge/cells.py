@@ -20,8 +20,8 @@ from msgspec.structs import replace
 from splitbrain.harness.faults.timeline import find_last_heal_time_ns
 from splitbrain.harness.history import History
 from splitbrain.harness.judge.judgement import decide
+from splitbrain.harness.records.failure_kinds import NOT_RECOVERED
 from splitbrain.harness.store import KEPT, Results
-from splitbrain.harness.store.failure_kinds import NOT_RECOVERED
 from splitbrain.harness.store.night import STOPPED, EntryRecord
 from splitbrain.harness.verdict import Verdict
 

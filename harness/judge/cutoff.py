@@ -11,9 +11,9 @@ from collections.abc import Sequence
 
 from splitbrain.harness.history import COMPARE, History
 from splitbrain.harness.judge import causes
+from splitbrain.harness.records.failure_kinds import KINDS_BY_SOURCE, LOST_WRITE, get_row, join_key
+from splitbrain.harness.records.run import CUT_OFF
 from splitbrain.harness.store import ProblemRecord
-from splitbrain.harness.store.failure_kinds import KINDS_BY_SOURCE, LOST_WRITE, get_row, join_key
-from splitbrain.harness.store.records import CUT_OFF
 from splitbrain.harness.verdict import EXCUSED_BY, OUTAGE_PROVEN_AT, Verdict
 
 _SOUND_ON_PREFIX = ("linearizable", "transactions", "unique-ids", "bank", "counter", "lifecycle")

@@ -26,6 +26,7 @@ from typing import Literal, NamedTuple
 
 from splitbrain.harness.judge.cells import judge_cell
 from splitbrain.harness.judge.reasons import Reason, combine_reasons
+from splitbrain.harness.records.run import UNCONFIRMED
 from splitbrain.harness.records.system_files import is_system_file
 from splitbrain.harness.store import FAILED, KEPT, Outcome
 from splitbrain.harness.store.checklist import Cell
@@ -37,7 +38,6 @@ from splitbrain.harness.store.night import (
     NightRecord,
     RunRecord,
 )
-from splitbrain.harness.store.records import UNCONFIRMED
 
 REPEATS_MIN = 2
 _MIXED_REPEATS_MIN = 4

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 
+from splitbrain.harness.records.run import CUT_OFF
 from splitbrain.harness.store import Outcome, ProblemRecord
-from splitbrain.harness.store.records import CUT_OFF
 from splitbrain.harness.verdict import Verdict
 
 WEIGHT: Sequence[Outcome] = (

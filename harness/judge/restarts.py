@@ -26,8 +26,8 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from splitbrain.harness.store.exits import ExitRecord
-from splitbrain.harness.store.records import ProblemRecord
+from splitbrain.harness.records.exits import ExitRecord
+from splitbrain.harness.records.run import ProblemRecord
 from splitbrain.harness.verdict import FINDINGS, Excuse, Verdict
 
 STABLE_SECONDS = 5.0

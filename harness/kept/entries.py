@@ -19,14 +19,14 @@ from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.faults.plan import PlannedFault
 from splitbrain.harness.kept import DIRECTORY, FILE
 from splitbrain.harness.kept.needs import drop_wider_needs, label_planned_fault, split_label
+from splitbrain.harness.records import formats
+from splitbrain.harness.records.failure_kinds import CRASH, NOT_RECOVERED, get_kind, is_key
 from splitbrain.harness.records.options import Roles
+from splitbrain.harness.records.standings import Extent
+from splitbrain.harness.records.standings import Needs as Needs
 from splitbrain.harness.records.system_files import is_system_file
-from splitbrain.harness.store import formats
 from splitbrain.harness.store.errors import NewerFormat, StoreError
-from splitbrain.harness.store.failure_kinds import CRASH, NOT_RECOVERED, get_kind, is_key
 from splitbrain.harness.store.run_directory import CRASH_IMAGE
-from splitbrain.harness.store.standings import Extent
-from splitbrain.harness.store.standings import Needs as Needs
 from splitbrain.harness.store.upgrade import reject_newer_format
 from splitbrain.harness.text_files import InvalidToml, UnsupportedEncoding, parse_toml, read_text
 

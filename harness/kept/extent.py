@@ -39,7 +39,7 @@ from splitbrain.harness.kept.needs import (
     map_implied_labels,
 )
 from splitbrain.harness.records.options import Roles
-from splitbrain.harness.store.standings import Extent, Needs
+from splitbrain.harness.records.standings import Extent, Needs
 
 _FACTOR, _SLACK_SECONDS = 2, 1.0
 _STEPS_PER_SECOND = 10

@@ -11,7 +11,7 @@ from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.judge.losses import LostWrites, find_lost_writes, is_acknowledged
 from splitbrain.harness.judge.operations import identify_value, is_change, list_stored_values
-from splitbrain.harness.store.failure_kinds import LOST_WRITE
+from splitbrain.harness.records.failure_kinds import LOST_WRITE
 from splitbrain.harness.store.failures import Failure
 
 _Call = tuple[Op, Op | None]

@@ -25,8 +25,8 @@ from msgspec.structs import replace
 from splitbrain.harness.kept.entries import KeptFailure, select_entries
 from splitbrain.harness.kept.extent import Loss, describe_excess
 from splitbrain.harness.kept.needs import are_needs_met, imply_kill, is_match
-from splitbrain.harness.store.failure_kinds import CRASH, NOT_RECOVERED, get_kind
-from splitbrain.harness.store.standings import Extent, KeptRecord, Standing
+from splitbrain.harness.records.failure_kinds import CRASH, NOT_RECOVERED, get_kind
+from splitbrain.harness.records.standings import Extent, KeptRecord, Standing
 
 _Entry = TypeVar("_Entry", bound=KeptFailure | KeptRecord)
 

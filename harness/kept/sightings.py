@@ -9,9 +9,9 @@ from splitbrain.harness.judge.losses import LostWrites, list_lost_writes
 from splitbrain.harness.judge.third_party import BACK
 from splitbrain.harness.kept.extent import Loss, locate_loss
 from splitbrain.harness.kept.lost_writes import find_writes
+from splitbrain.harness.records.failure_kinds import LOST_WRITE
 from splitbrain.harness.records.options import Roles
 from splitbrain.harness.store import Results
-from splitbrain.harness.store.failure_kinds import LOST_WRITE
 from splitbrain.harness.store.failures import Failure, list_verdict_failures
 from splitbrain.harness.store.signatures import list_red_failures
 from splitbrain.harness.verdict import Evidence, Excuse, Verdict

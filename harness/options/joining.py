@@ -10,8 +10,8 @@ import msgspec
 from splitbrain.harness import registry
 from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.faults.plan import FaultPlan, NemesisError
+from splitbrain.harness.records.spec import Spec
 from splitbrain.harness.records.system_files import is_system_file
-from splitbrain.harness.store.spec import Spec
 from splitbrain.harness.systems.abilities import VariesJoining
 
 

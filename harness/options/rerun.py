@@ -13,9 +13,9 @@ from splitbrain.harness import limits
 from splitbrain.harness.assembly import find_default_time_limit, find_workload
 from splitbrain.harness.options import TABLE, build_parser, get_default_node_count, get_default_server_count
 from splitbrain.harness.options.parsing import TYPED as TYPED
+from splitbrain.harness.records.spec import Spec
 from splitbrain.harness.records.system_files import is_system_file
 from splitbrain.harness.registry import get_default_nodes
-from splitbrain.harness.store.spec import Spec
 
 GIVEN = "splitbrain_given"
 """The attribute that holds the run options as words, before a world or a system file's options were added."""

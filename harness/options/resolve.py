@@ -30,9 +30,9 @@ from splitbrain.harness.options import (
 from splitbrain.harness.options.fault_plans import read_plan_text
 from splitbrain.harness.options.joining import add_join_settings
 from splitbrain.harness.options.parsing import write_options
+from splitbrain.harness.records.spec import PROJECT_FIELDS, Spec, generate_node_names
 from splitbrain.harness.records.system_files import is_system_file
 from splitbrain.harness.store import TestRecord, format_current_time
-from splitbrain.harness.store.spec import PROJECT_FIELDS, Spec, generate_node_names
 from splitbrain.harness.worlds import ConfigurableWorld, SetupError, World, WorldWithExistingNodes
 from splitbrain.harness.worlds.catalogue import find_world_of_system
 from splitbrain.harness.worlds.world import WorldWithPrivateCopies

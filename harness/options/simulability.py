@@ -10,8 +10,8 @@ from textwrap import shorten
 from splitbrain.harness import registry
 from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.options import RunOptions, WrongOption, resolve
+from splitbrain.harness.records.spec import BaseSpec
 from splitbrain.harness.records.system_files import is_system_file
-from splitbrain.harness.store.spec import BaseSpec
 from splitbrain.harness.systems import Options, System
 from splitbrain.harness.worlds import SetupError, WorldError
 

@@ -25,10 +25,10 @@ from splitbrain.harness.options import (
     resolve,
 )
 from splitbrain.harness.portable import read_runnable_record
+from splitbrain.harness.records.spec import BaseSpec
 from splitbrain.harness.store import paths
 from splitbrain.harness.store.commands import has_run_options
 from splitbrain.harness.store.redaction import HIDDEN, redact_assignment
-from splitbrain.harness.store.spec import BaseSpec
 
 
 def find_run(name: str, root: str) -> Path:

@@ -21,13 +21,13 @@ from pathlib import Path
 
 from splitbrain.harness import limits
 from splitbrain.harness.history import files
+from splitbrain.harness.records import formats
 from splitbrain.harness.report.embedded_scenarios import SCENARIOS, read_public_scenarios
 from splitbrain.harness.store import (
     ADAPTER,
     WORKLOAD,
     StoreError,
     calls,
-    formats,
     paths,
     protocol_trace,
     repeats,

@@ -7,12 +7,12 @@ from typing import Any
 
 import msgspec
 
+from splitbrain.harness.records.spec import BaseSpec
 from splitbrain.harness.secrecy import Secrets
 from splitbrain.harness.store import StoreError, TestRecord, night, paths, read_results, redaction
 from splitbrain.harness.store.commands import has_run_options
 from splitbrain.harness.store.public_files import PublicFiles
 from splitbrain.harness.store.redaction import HIDDEN
-from splitbrain.harness.store.spec import BaseSpec
 
 SCENARIOS = (night.FAULT_SCRIPT, "scenario.json", night.SMALL)
 

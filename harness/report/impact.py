@@ -28,9 +28,9 @@ from splitbrain.harness.faults.kinds.traps import RequestRecord
 from splitbrain.harness.faults.timeline import Fault, list_effective_faults, list_injected_faults
 from splitbrain.harness.history import History
 from splitbrain.harness.judge.exercise import is_idle, list_victims
+from splitbrain.harness.records.failure_kinds import NOT_RECOVERED
 from splitbrain.harness.report.outages import ATTEMPTS_MIN
 from splitbrain.harness.store import Results
-from splitbrain.harness.store.failure_kinds import NOT_RECOVERED
 from splitbrain.harness.store.failures import Failure, list_all_failures
 from splitbrain.harness.store.impact import Damage, Disruption, Impact, Symptom
 from splitbrain.harness.store.setup_record import SetupRecord

@@ -20,6 +20,7 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.harness.log_errors.record import LoggedError
+from splitbrain.harness.records.failure_kinds import format_title, is_key
 from splitbrain.harness.records.node_files import FIXED_HOMES_PATH
 from splitbrain.harness.report import pages, run_files
 from splitbrain.harness.report.expectations import describe_load
@@ -43,7 +44,6 @@ from splitbrain.harness.store import (
     redaction,
 )
 from splitbrain.harness.store.coverage import collect_passing_findings
-from splitbrain.harness.store.failure_kinds import format_title, is_key
 from splitbrain.harness.store.fallback import format_fallback_notices
 from splitbrain.harness.store.setup_record import NodeSetup, SetupRecord
 from splitbrain.harness.store.software_versions import CHECKOUT

@@ -14,6 +14,7 @@ from splitbrain.checkers.service_account import get_service_account
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.faults.kinds.narration import join_words
 from splitbrain.harness.history import FAIL
+from splitbrain.harness.records.spec import IDLE
 from splitbrain.harness.report import explanation, run_files, run_logs
 from splitbrain.harness.report.downtime import (
     describe_downtime,
@@ -40,7 +41,6 @@ from splitbrain.harness.report.topology import Topology
 from splitbrain.harness.report.unfinished import describe_interrupted_wait
 from splitbrain.harness.store import FAILED, Results
 from splitbrain.harness.store.anomalies import rank_anomalies
-from splitbrain.harness.store.spec import IDLE
 from splitbrain.harness.terminal import make_printable
 
 _STATUSES = {"valid": "promise kept", "allowed": "promise, with an allowed exception"}

@@ -13,12 +13,12 @@ from splitbrain.harness.faults.timeline import is_fault_start
 from splitbrain.harness.history import History
 from splitbrain.harness.judge.responses import DOUBTED_CODES, name_operation
 from splitbrain.harness.records.masks import mask_variables
+from splitbrain.harness.records.run import TestRecord
 from splitbrain.harness.records.system_files import is_system_file
 from splitbrain.harness.report import run_files
 from splitbrain.harness.report.run_files import StoredRun
 from splitbrain.harness.store import FAILED, KEPT, Results, StoreError, read_test_record
 from splitbrain.harness.store.chosen_load import describe_chosen_load
-from splitbrain.harness.store.records import TestRecord
 from splitbrain.harness.terminal import make_printable
 
 FORMS_MAX = 6

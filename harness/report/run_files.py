@@ -23,6 +23,7 @@ from splitbrain.harness.faults.timeline import SCRIPT, SCRIPT_CALL
 from splitbrain.harness.history import BrokenHistory, History
 from splitbrain.harness.history.op import InvalidEventLine, decode_lines
 from splitbrain.harness.records import node_files
+from splitbrain.harness.records.failure_kinds import get_kind
 from splitbrain.harness.records.leadership import LeadershipRecord
 from splitbrain.harness.secrecy import Secrets
 from splitbrain.harness.store import (
@@ -42,7 +43,6 @@ from splitbrain.harness.store import (
 )
 from splitbrain.harness.store import protocol_trace as protocol
 from splitbrain.harness.store.calls import Call
-from splitbrain.harness.store.failure_kinds import get_kind
 from splitbrain.harness.store.protocol_trace import ProtocolEvent
 from splitbrain.harness.store.public_files import PublicFiles
 from splitbrain.harness.store.repeats import Repeats

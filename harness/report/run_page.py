@@ -10,6 +10,8 @@ from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness.faults.timeline import SCRIPT
 from splitbrain.harness.log_errors.record import LoggedError
+from splitbrain.harness.records.failure_kinds import format_title
+from splitbrain.harness.records.standings import is_open
 from splitbrain.harness.report import embedded_run, formatting, pages
 from splitbrain.harness.report.run_files import (
     StoredRun,
@@ -21,11 +23,9 @@ from splitbrain.harness.report.trust_advice import advise_on_trust
 from splitbrain.harness.store import FAILED
 from splitbrain.harness.store.commands import format_published_command, make_command_portable
 from splitbrain.harness.store.coverage import collect_passing_findings, list_untested
-from splitbrain.harness.store.failure_kinds import format_title
 from splitbrain.harness.store.fallback import format_fallback_notices
 from splitbrain.harness.store.public_files import PublicFiles
 from splitbrain.harness.store.signatures import list_symptom_keys
-from splitbrain.harness.store.standings import is_open
 
 if TYPE_CHECKING:
     import numpy as np

@@ -24,9 +24,9 @@ from typing import NamedTuple
 
 from msgspec import structs
 
+from splitbrain.harness.records.run import CapacityRecord
 from splitbrain.harness.run.measured_writes import MeasuredWrites, ScratchWriter, choose_read_request
 from splitbrain.harness.store.chosen_load import OPERATIONS_MIN
-from splitbrain.harness.store.records import CapacityRecord
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.described import backlog, rehearsal
 from splitbrain.harness.systems.described.invariant import Invariant

@@ -31,9 +31,9 @@ from splitbrain.harness.judge.restarts import (
     is_routine,
     lacks_comparison,
 )
+from splitbrain.harness.records.exits import ExitRecord
 from splitbrain.harness.run.driver import PhaseDriver
 from splitbrain.harness.run.exits import CrashTracker, will_restart
-from splitbrain.harness.store.exits import ExitRecord
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.declared import find_longest_recovery
 from splitbrain.harness.systems.described.system import DescribedSystem

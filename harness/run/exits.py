@@ -23,6 +23,7 @@ from splitbrain.harness.judge.restarts import (
     judge_exit,
 )
 from splitbrain.harness.log_errors.causes import Cause, find_bugs, find_cause, hash_start_lines, read_start
+from splitbrain.harness.records.exits import ExitRecord
 from splitbrain.harness.records.log_patterns import LogPatterns
 from splitbrain.harness.run.disturbances import (
     DependencyTimeline,
@@ -36,7 +37,6 @@ from splitbrain.harness.run.planned_exits import add_periods
 from splitbrain.harness.run.problems import Problems
 from splitbrain.harness.secrecy import Secrets
 from splitbrain.harness.secrecy.process import keep_out_of_names
-from splitbrain.harness.store.exits import ExitRecord
 from splitbrain.harness.store.upgrade.crash_names import add_former_names
 from splitbrain.harness.store.upgrade.failure_names import is_former_crash_name
 from splitbrain.harness.worlds import Cluster, Exit

@@ -53,6 +53,7 @@ from splitbrain.harness import store
 from splitbrain.harness.errors import ErrorCode, describe_exception
 from splitbrain.harness.history import NEMESIS, Op
 from splitbrain.harness.records.options import map_services
+from splitbrain.harness.records.run import CUT_OFF
 from splitbrain.harness.run import capacity, dependencies
 from splitbrain.harness.run.absences import compute_longest_absence_seconds
 from splitbrain.harness.run.assertions import enable_assertions
@@ -81,7 +82,6 @@ from splitbrain.harness.run.startup import start_system
 from splitbrain.harness.store import StoreError, calls, samples
 from splitbrain.harness.store import protocol_trace as protocol
 from splitbrain.harness.store.chosen_load import record_chosen_load, record_recovery_bound
-from splitbrain.harness.store.records import CUT_OFF
 from splitbrain.harness.store.run_directory import UNFINISHED
 from splitbrain.harness.systems import LEADER_SECONDS
 from splitbrain.harness.systems.clients import Indeterminate, Refused

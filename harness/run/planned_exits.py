@@ -13,10 +13,10 @@ from dataclasses import replace as replace_fields
 from msgspec.structs import replace
 
 from splitbrain.harness.judge.restarts import MARGIN, is_routine, lacks_comparison
+from splitbrain.harness.records.exits import ExitPeriod, ExitRecord
 from splitbrain.harness.run.disturbances import DependencyTimeline
 from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.store import Results
-from splitbrain.harness.store.exits import ExitPeriod, ExitRecord
 
 _SPARE_SECONDS = 3
 _HARMLESS = ("crash", "logged", "untested")

@@ -9,8 +9,8 @@ from typing import Literal
 
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.log_errors.record import LoggedError
-from splitbrain.harness.store.exits import ExitRecord
-from splitbrain.harness.store.records import ProblemRecord
+from splitbrain.harness.records.exits import ExitRecord
+from splitbrain.harness.records.run import ProblemRecord
 
 ProblemKind = Literal[
     "violation",

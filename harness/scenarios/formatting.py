@@ -9,11 +9,11 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.harness.portable import make_portable
+from splitbrain.harness.records.spec import generate_node_names
 from splitbrain.harness.scenarios.fault_script import find_kinds_with_several_faults
 from splitbrain.harness.scenarios.scenario import Fault, Scenario, SimulatedRun
 from splitbrain.harness.scenarios.script import Invocation
 from splitbrain.harness.store.redaction import hide_in_options
-from splitbrain.harness.store.spec import generate_node_names
 from splitbrain.harness.terminal import make_printable
 
 _BRIEF_LINES_MAX = 50

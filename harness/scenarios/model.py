@@ -30,6 +30,8 @@ from splitbrain.harness.faults.replayed import name_fault, require_fault
 from splitbrain.harness.faults.timeline import is_fault_start, parse_fault_name
 from splitbrain.harness.generator import Operation, nanoseconds
 from splitbrain.harness.generator.core import identify_fault
+from splitbrain.harness.records import formats
+from splitbrain.harness.records.spec import BaseSpec, Spec, generate_node_names
 from splitbrain.harness.scenarios.fault_script import (
     FaultScript,
     ScriptStep,
@@ -37,9 +39,8 @@ from splitbrain.harness.scenarios.fault_script import (
 from splitbrain.harness.scenarios.names import make_file_stem
 from splitbrain.harness.scenarios.recorded_faults import RecordedNemesis, add_wait, schedule_recorded_faults
 from splitbrain.harness.scenarios.script import Invocation, ScriptedGenerator
-from splitbrain.harness.store import TestRecord, formats
+from splitbrain.harness.store import TestRecord
 from splitbrain.harness.store.signatures import LACKS_EVIDENCE_LABEL
-from splitbrain.harness.store.spec import BaseSpec, Spec, generate_node_names
 from splitbrain.harness.systems.lookups import LeaderLookup
 from splitbrain.harness.test import Script, Test
 from splitbrain.harness.worlds import World

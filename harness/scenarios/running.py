@@ -11,6 +11,7 @@ from splitbrain.harness.faults.plan_text import list_own_kinds
 from splitbrain.harness.faults.replayed import MISSED_FAULT, list_missed_faults, require_fault
 from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import History
+from splitbrain.harness.records.failure_kinds import ALLOWED_SUFFIX
 from splitbrain.harness.run.checking import is_unknown_due_to_unresponsive_nodes
 from splitbrain.harness.run.progress import PhaseRecorder
 from splitbrain.harness.runner import CheckedRun, Run, run_and_check
@@ -24,7 +25,6 @@ from splitbrain.harness.scenarios.model import (
 from splitbrain.harness.scenarios.recording import PhaseTimes, extract_leader_lookups, record_faults
 from splitbrain.harness.scenarios.script import Invocation
 from splitbrain.harness.store import KEPT, Results, TestRecord
-from splitbrain.harness.store.failure_kinds import ALLOWED_SUFFIX
 from splitbrain.harness.store.failures import list_all_failures
 from splitbrain.harness.store.signatures import (
     format_label,

@@ -1,5 +1,6 @@
 """The stable names for scenarios, which generated tests import."""
 
+from splitbrain.harness.records.spec import Origin as Origin
 from splitbrain.harness.scenarios.files import encode as encode
 from splitbrain.harness.scenarios.files import locate as locate
 from splitbrain.harness.scenarios.files import read as read
@@ -20,4 +21,3 @@ from splitbrain.harness.scenarios.running import simulate_seed as simulate_seed
 from splitbrain.harness.scenarios.script import Invocation as Invocation
 from splitbrain.harness.scenarios.validation import check_trust as check_trust
 from splitbrain.harness.scenarios.validation import validate as validate
-from splitbrain.harness.store.spec import Origin as Origin

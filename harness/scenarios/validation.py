@@ -13,6 +13,7 @@ from splitbrain.harness.faults.kinds import KINDS, STARTUP_KINDS, get_fault_kind
 from splitbrain.harness.faults.plan_text import list_own_kinds
 from splitbrain.harness.faults.timeline import is_fault_operation, is_fault_start, parse_fault_name
 from splitbrain.harness.options import limits as run_limits
+from splitbrain.harness.records.spec import PLACEMENT_FIELDS, PROJECT_FIELDS
 from splitbrain.harness.records.system_files import is_system_file
 from splitbrain.harness.scenarios.fault_script import (
     FaultScript,
@@ -27,7 +28,6 @@ from splitbrain.harness.scenarios.model import (
     Scenario,
 )
 from splitbrain.harness.store.paths import is_file_name
-from splitbrain.harness.store.spec import PLACEMENT_FIELDS, PROJECT_FIELDS
 from splitbrain.harness.systems import Maintainable
 from splitbrain.harness.worlds.catalogue import get_world_traits
 from splitbrain.nemesis import values as fault_values

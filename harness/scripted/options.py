@@ -22,9 +22,9 @@ from splitbrain.harness.options import (
     resolve,
     validate,
 )
+from splitbrain.harness.records.spec import IDLE, PROJECT_FIELDS
 from splitbrain.harness.records.system_files import is_system_file
 from splitbrain.harness.store import TestRecord
-from splitbrain.harness.store.spec import IDLE, PROJECT_FIELDS
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
 TIME_LIMIT_SECONDS = 3600.0

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from splitbrain.harness.store.spec import GOSSIP_CORE, RAFT_CORE
+from splitbrain.harness.records.spec import GOSSIP_CORE, RAFT_CORE
 
 
 class Core(NamedTuple):

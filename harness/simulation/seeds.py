@@ -29,6 +29,8 @@ from splitbrain.harness.options import (
 )
 from splitbrain.harness.options.fault_plans import read_plan_text
 from splitbrain.harness.options.joining import add_join_settings
+from splitbrain.harness.records.failure_kinds import join_key
+from splitbrain.harness.records.spec import BaseSpec, Spec, generate_node_names
 from splitbrain.harness.scenarios.scenario import Scenario, SimulatedRun, simulate_seed
 from splitbrain.harness.simulation.cores import CORES, simulate_core
 from splitbrain.harness.simulation.topologies import (
@@ -39,8 +41,6 @@ from splitbrain.harness.simulation.topologies import (
     list_topologies,
 )
 from splitbrain.harness.store import KEPT, Outcome, TestRecord
-from splitbrain.harness.store.failure_kinds import join_key
-from splitbrain.harness.store.spec import BaseSpec, Spec, generate_node_names
 from splitbrain.harness.systems import System
 from splitbrain.harness.systems.declared import (
     list_maintenance_operations,

@@ -23,6 +23,7 @@ from types import FrameType
 import msgspec
 
 from splitbrain.harness.assembly import find_workload
+from splitbrain.harness.records.failure_kinds import ALLOWED_SUFFIX, format_title
 from splitbrain.harness.scenarios.names import make_file_stem
 from splitbrain.harness.scenarios.scenario import Scenario, write
 from splitbrain.harness.simulation.budget import TimeBudget
@@ -36,7 +37,6 @@ from splitbrain.harness.simulation.seeds import make_worker_death_result
 from splitbrain.harness.simulation.seeds import run_seed as run_seed
 from splitbrain.harness.simulation.seeds import run_seed_with_history as run_seed_with_history
 from splitbrain.harness.store import Outcome
-from splitbrain.harness.store.failure_kinds import ALLOWED_SUFFIX, format_title
 from splitbrain.harness.workers import capacity
 from splitbrain.harness.workers.dask import DaskWorkerPool
 from splitbrain.harness.workers.local import LocalPool

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from splitbrain.harness import registry
-from splitbrain.harness.store.spec import generate_node_names
+from splitbrain.harness.records.spec import generate_node_names
 from splitbrain.harness.systems.search import SearchSpace
 
 DRAWABLE_FIELDS = ("datacenters", "nodes", "servers", "wan_latency", "reads")

@@ -23,8 +23,7 @@ test.json is written before the first operation, and history.jsonl grows during 
 killed at any moment can still be checked with `splitbrain check STORE`.
 """
 
-from splitbrain.harness.store.errors import NewerFormat, StoreError, make_unwritable_error
-from splitbrain.harness.store.records import (
+from splitbrain.harness.records.run import (
     EXIT_CODES,
     FAILED,
     KEPT,
@@ -36,6 +35,7 @@ from splitbrain.harness.store.records import (
     TestRecord,
     VerdictSettingsRecord,
 )
+from splitbrain.harness.store.errors import NewerFormat, StoreError, make_unwritable_error
 from splitbrain.harness.store.run_directory import (
     ADAPTER,
     LOCK,

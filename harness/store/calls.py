@@ -11,7 +11,8 @@ from typing import Literal
 
 import msgspec
 
-from splitbrain.harness.store import formats, paths
+from splitbrain.harness.records import formats
+from splitbrain.harness.store import paths
 from splitbrain.harness.store.upgrade import upgrade
 
 FILE = "calls.json"

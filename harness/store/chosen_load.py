@@ -8,9 +8,9 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from splitbrain.harness.records.run import CapacityRecord, TestRecord
 from splitbrain.harness.store.commands import has_run_options
 from splitbrain.harness.store.errors import StoreError
-from splitbrain.harness.store.records import CapacityRecord, TestRecord
 from splitbrain.harness.store.run_directory import read_test_record, write_test_record
 
 OPERATIONS_MIN = 30

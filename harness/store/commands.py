@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from itertools import takewhile
 from pathlib import Path
 
-from splitbrain.harness.store.records import TestRecord
+from splitbrain.harness.records.run import TestRecord
 from splitbrain.harness.store.redaction import HIDDEN, has_named_secret, redact_argument
 
 _READABLE_LENGTH_MAX = 110

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from splitbrain.harness.store.records import KEPT, Results
+from splitbrain.harness.records.run import KEPT, Results
 from splitbrain.harness.verdict import FINDINGS, Verdict
 
 

@@ -20,7 +20,7 @@ from collections.abc import Collection
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from splitbrain.harness.store.failure_kinds import (
+from splitbrain.harness.records.failure_kinds import (
     CRASH,
     KINDS_BY_SOURCE,
     NOT_RECOVERED,
@@ -31,7 +31,7 @@ from splitbrain.harness.store.failure_kinds import (
     join_key,
     slugify,
 )
-from splitbrain.harness.store.records import ProblemRecord, Results
+from splitbrain.harness.records.run import ProblemRecord, Results
 from splitbrain.harness.verdict import Evidence, Excuse, Verdict
 
 if TYPE_CHECKING:

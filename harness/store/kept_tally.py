@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
+from splitbrain.harness.records.standings import KeptRecord, Standing
 from splitbrain.harness.store.night import NightRecord, RunRecord
-from splitbrain.harness.store.standings import KeptRecord, Standing
 
 
 @dataclass

@@ -34,17 +34,18 @@ from splitbrain.harness import store
 from splitbrain.harness.faults.plan import FaultPlan, NemesisError
 from splitbrain.harness.faults.plan_text import parse_plan
 from splitbrain.harness.log_errors.record import LoggedError
+from splitbrain.harness.records import formats
+from splitbrain.harness.records.failure_kinds import format_title
 from splitbrain.harness.records.known import KnownResult
+from splitbrain.harness.records.run import FailureRecord
+from splitbrain.harness.records.standings import KeptRecord, Standing, count_outcome, is_open
 from splitbrain.harness.records.world_traits import get_built_in_traits
 from splitbrain.harness.secrecy import Secrets
-from splitbrain.harness.store import Outcome, StoreError, file_locks, formats, paths, redaction
+from splitbrain.harness.store import Outcome, StoreError, file_locks, paths, redaction
 from splitbrain.harness.store.checklist import Cell, ChecklistRecord
-from splitbrain.harness.store.failure_kinds import format_title
 from splitbrain.harness.store.impact import Exercise, Impact
 from splitbrain.harness.store.ownership import is_night
-from splitbrain.harness.store.records import FailureRecord
 from splitbrain.harness.store.repeats import FaultSet
-from splitbrain.harness.store.standings import KeptRecord, Standing, count_outcome, is_open
 
 FOLDER = "nights"
 """The store's subdirectory for nights."""

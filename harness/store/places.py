@@ -23,7 +23,8 @@ from typing import Annotated
 import msgspec
 
 from splitbrain.harness import store
-from splitbrain.harness.store import StoreError, file_locks, formats, marking, ownership, paths
+from splitbrain.harness.records import formats
+from splitbrain.harness.store import StoreError, file_locks, marking, ownership, paths
 from splitbrain.harness.store.upgrade import upgrade
 
 PLACES_MAX = 2000

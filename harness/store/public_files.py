@@ -11,9 +11,9 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness.history import op
+from splitbrain.harness.records.run import Results, TestRecord
 from splitbrain.harness.secrecy import Secrets
 from splitbrain.harness.store import paths, redaction, secret_index
-from splitbrain.harness.store.records import Results, TestRecord
 from splitbrain.harness.store.upgrade import upgrade
 
 PRIVATE = (

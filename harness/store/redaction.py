@@ -17,16 +17,17 @@ from typing import TypeVar
 
 import msgspec
 
+from splitbrain.harness.records import formats
 from splitbrain.harness.records.options import Options
+from splitbrain.harness.records.run import TestRecord
+from splitbrain.harness.records.spec import BaseSpec
 from splitbrain.harness.secrecy import Secrets, context
 from splitbrain.harness.secrecy.context import HIDDEN as HIDDEN
 from splitbrain.harness.secrecy.context import list_secrets as list_secrets
 from splitbrain.harness.secrecy.context import redact_configuration as redact_configuration
 from splitbrain.harness.secrecy.context import redact_source as redact_source
 from splitbrain.harness.secrecy.context import redact_text as redact_text
-from splitbrain.harness.store import formats, paths
-from splitbrain.harness.store.records import TestRecord
-from splitbrain.harness.store.spec import BaseSpec
+from splitbrain.harness.store import paths
 from splitbrain.harness.store.upgrade import upgrade
 
 CONFIG_SUFFIXES = frozenset(

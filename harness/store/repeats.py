@@ -12,9 +12,10 @@ from typing import Annotated, Literal
 import msgspec
 from msgspec.structs import replace
 
-from splitbrain.harness.store import formats, run_directory
+from splitbrain.harness.records import formats
+from splitbrain.harness.records.failure_kinds import is_key
+from splitbrain.harness.store import run_directory
 from splitbrain.harness.store.errors import StoreError
-from splitbrain.harness.store.failure_kinds import is_key
 from splitbrain.harness.store.upgrade.failure_names import list_matching_keys, translate_name
 
 FILE = "repeats.json"

@@ -12,14 +12,11 @@ from typing import TypeVar
 
 import msgspec
 
+from splitbrain.harness.records.run import Results, TestRecord
+from splitbrain.harness.records.spec import CORE_WORKLOADS
 from splitbrain.harness.secrecy import Secrets, process
 from splitbrain.harness.store import file_locks, marking, ownership, paths, redaction, secret_index
 from splitbrain.harness.store.errors import StoreError, make_unwritable_error
-from splitbrain.harness.store.records import (
-    Results,
-    TestRecord,
-)
-from splitbrain.harness.store.spec import CORE_WORKLOADS
 from splitbrain.harness.store.upgrade import upgrade
 
 ADAPTER, WORKLOAD = "adapter.py", "workload.py"

@@ -21,8 +21,9 @@ from typing import Annotated
 
 import msgspec
 
+from splitbrain.harness.records import formats
 from splitbrain.harness.secrecy import Secrets, process, spellings
-from splitbrain.harness.store import formats, paths, setup_record
+from splitbrain.harness.store import paths, setup_record
 from splitbrain.harness.store.errors import StoreError
 from splitbrain.harness.store.redaction import CONFIG_SUFFIXES, open_privately
 from splitbrain.harness.store.setup_record import SecretPosition, SetupRecord

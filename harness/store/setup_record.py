@@ -12,7 +12,8 @@ from typing import Annotated
 
 import msgspec
 
-from splitbrain.harness.store import formats, paths
+from splitbrain.harness.records import formats
+from splitbrain.harness.store import paths
 from splitbrain.harness.store.redaction import CONFIG_SUFFIXES
 
 FILE = "setup.json"

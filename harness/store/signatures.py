@@ -17,11 +17,8 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from splitbrain.harness.records.known import KnownResult
-from splitbrain.harness.store import FAILED, KEPT, ProblemRecord, Results
-from splitbrain.harness.store.anomalies import list_deciding_verdicts
-from splitbrain.harness.store.failure_kinds import ALLOWED_SUFFIX as ALLOWED_SUFFIX
-from splitbrain.harness.store.failure_kinds import (
+from splitbrain.harness.records.failure_kinds import ALLOWED_SUFFIX as ALLOWED_SUFFIX
+from splitbrain.harness.records.failure_kinds import (
     CRASH,
     KINDS,
     NO_VERDICT,
@@ -32,13 +29,16 @@ from splitbrain.harness.store.failure_kinds import (
     get_row,
     join_key,
 )
-from splitbrain.harness.store.failure_kinds import DIVERGED as DIVERGED
-from splitbrain.harness.store.failure_kinds import LACKS_EVIDENCE as LACKS_EVIDENCE
-from splitbrain.harness.store.failure_kinds import NOT_RECOVERED as NOT_RECOVERED
-from splitbrain.harness.store.failure_kinds import NOT_SET_UP as NOT_SET_UP
+from splitbrain.harness.records.failure_kinds import DIVERGED as DIVERGED
+from splitbrain.harness.records.failure_kinds import LACKS_EVIDENCE as LACKS_EVIDENCE
+from splitbrain.harness.records.failure_kinds import NOT_RECOVERED as NOT_RECOVERED
+from splitbrain.harness.records.failure_kinds import NOT_SET_UP as NOT_SET_UP
+from splitbrain.harness.records.known import KnownResult
+from splitbrain.harness.records.run import UNCLASSIFIED
+from splitbrain.harness.store import FAILED, KEPT, ProblemRecord, Results
+from splitbrain.harness.store.anomalies import list_deciding_verdicts
 from splitbrain.harness.store.failures import NAME_MAX, Failure, list_all_failures
 from splitbrain.harness.store.failures import strip_run_specific_details as strip_run_specific_details
-from splitbrain.harness.store.records import UNCLASSIFIED
 from splitbrain.harness.store.upgrade.failure_names import (
     get_symptom_name,
     list_matching_keys,

@@ -7,8 +7,8 @@ from pathlib import Path
 
 from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.records.node_files import JOURNAL
+from splitbrain.harness.records.run import ProblemRecord
 from splitbrain.harness.store import ownership
-from splitbrain.harness.store.records import ProblemRecord
 from splitbrain.harness.store.run_directory import LOCK, UNFINISHED, read_test_record
 
 IMAGE_SCRATCH = "images-"

@@ -6,7 +6,8 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.harness.store import formats, paths
+from splitbrain.harness.records import formats
+from splitbrain.harness.store import paths
 from splitbrain.harness.store.upgrade import upgrade
 
 FILE = "variants.json"

@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from splitbrain.harness.records.failure_kinds import format_title
+from splitbrain.harness.records.standings import Standing
 from splitbrain.harness.store import StoreError
-from splitbrain.harness.store.failure_kinds import format_title
-from splitbrain.harness.store.standings import Standing
 from splitbrain.harness.terminal import make_printable
 
 if TYPE_CHECKING:

@@ -17,13 +17,13 @@ from splitbrain.harness import store
 from splitbrain.harness.faults.timeline import SCRIPT
 from splitbrain.harness.options import read_options, resolve
 from splitbrain.harness.records import node_files
+from splitbrain.harness.records.failure_kinds import format_title
+from splitbrain.harness.records.standings import KeptRecord
 from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.store.chosen_load import adopt_chosen_load
 from splitbrain.harness.store.commands import format_short_command
 from splitbrain.harness.store.coverage import format_coverage_lines, format_hint, format_log_findings
-from splitbrain.harness.store.failure_kinds import format_title
 from splitbrain.harness.store.fallback import format_fallback_notices
-from splitbrain.harness.store.standings import KeptRecord
 from splitbrain.harness.suite import BRIEF, DIRECTORY
 from splitbrain.harness.suite.gate import describe_standings, read_gate_or_exit
 from splitbrain.harness.suite.starts import record_start, skip_if_start_has_failed

@@ -20,7 +20,7 @@ from splitbrain.harness.worlds import World
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
 if TYPE_CHECKING:
-    from splitbrain.harness.store.spec import BaseSpec
+    from splitbrain.harness.records.spec import BaseSpec
 
 NAME_MAX = 255
 """The maximum length of a class name or bug name in an untrusted file."""

@@ -15,12 +15,12 @@ from splitbrain.harness.campaigns.shrinking.shrink import shrink
 from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.faults.timeline import PLANNED_FAULT, list_injected_faults
 from splitbrain.harness.history import History
+from splitbrain.harness.records.spec import Spec, generate_node_names
 from splitbrain.harness.run.loop import run_synchronously
 from splitbrain.harness.run.progress import PhaseRecorder
 from splitbrain.harness.scenarios.fault_script import FaultScript
 from splitbrain.harness.scenarios.scenario import Fault, Scenario, simulate, simulate_seed
 from splitbrain.harness.scenarios.script import Invocation
-from splitbrain.harness.store.spec import Spec, generate_node_names
 from splitbrain.harness.worlds.sim import Sim
 from splitbrain.nemesis.values import list_victims
 

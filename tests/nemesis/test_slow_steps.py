@@ -12,12 +12,12 @@ from splitbrain.harness.campaigns.shrinking.script_extraction import extract_fau
 from splitbrain.harness.campaigns.shrinking.script_injection import build_script_test
 from splitbrain.harness.faults.timeline import START_DELAY
 from splitbrain.harness.history import History
+from splitbrain.harness.records.spec import Spec
 from splitbrain.harness.run.loop import run_synchronously
 from splitbrain.harness.run.progress import PhaseRecorder
 from splitbrain.harness.scenarios import files
 from splitbrain.harness.scenarios.fault_script import FaultScript
 from splitbrain.harness.scenarios.scenario import Fault, Scenario, simulate, simulate_seed
-from splitbrain.harness.store.spec import Spec
 from splitbrain.harness.systems.memory.adapter import Memory
 from splitbrain.harness.systems.proconsul.adapter import Proconsul
 from splitbrain.harness.worlds.memory import Memory as MemoryWorld

@@ -7,8 +7,8 @@ from splitbrain import Nemesis
 from splitbrain.harness import assembly
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation
+from splitbrain.harness.records.spec import Spec
 from splitbrain.harness.runner import Run, run_and_check
-from splitbrain.harness.store.spec import Spec
 from splitbrain.harness.test import Package
 from splitbrain.harness.worlds.sim import Sim
 

@@ -2,11 +2,11 @@
 
 from itertools import count
 
+from splitbrain.harness.records.run import FailureRecord
+from splitbrain.harness.records.standings import Standing
 from splitbrain.harness.store import night
 from splitbrain.harness.store.checklist import Cell, ChecklistRecord, PlannedCell
 from splitbrain.harness.store.impact import Exercise, Impact
-from splitbrain.harness.store.records import FailureRecord
-from splitbrain.harness.store.standings import Standing
 
 DECLINED = "Every order was declined after the fault."
 _NUMBERS = count()

@@ -29,10 +29,10 @@ from splitbrain.harness.faults.plan import FaultPlan, NemesisError, PlannedFault
 from splitbrain.harness.faults.plan_text import format_plan
 from splitbrain.harness.kept.needs import split_label
 from splitbrain.harness.options import WrongOption, resolve
+from splitbrain.harness.records.standings import KeptRecord
 from splitbrain.harness.store import TestRecord
 from splitbrain.harness.store.kept_tally import sum_open_seconds, sum_run_seconds
 from splitbrain.harness.store.night import EntryRecord, NightRecord, read_plan
-from splitbrain.harness.store.standings import KeptRecord
 from splitbrain.nemesis.schedule import CONSTANT
 
 TIME_SHARE = 0.1

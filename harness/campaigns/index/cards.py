@@ -20,10 +20,10 @@ from splitbrain.harness.campaigns.index.view import (
     suggest_command,
     suggest_commands,
 )
+from splitbrain.harness.records.failure_kinds import format_title
 from splitbrain.harness.report.formatting import OUTCOME_NAMES, pluralize
 from splitbrain.harness.report.trust_advice import TRUST_ADVICE
 from splitbrain.harness.store.commands import shorten_path
-from splitbrain.harness.store.failure_kinds import format_title
 from splitbrain.harness.store.kept_tally import KeptTally
 from splitbrain.harness.store.run_directory import UNCONFIRMED_IMAGE
 

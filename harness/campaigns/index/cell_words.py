@@ -10,8 +10,8 @@ restart it" marks a crashed service that has no restart policy, and that only sp
 from __future__ import annotations
 
 from splitbrain.harness.faults.kinds.narration import join_words
+from splitbrain.harness.records.failure_kinds import CRASH, LOST_WRITE, NOT_RECOVERED, format_title
 from splitbrain.harness.report.formatting import pluralize
-from splitbrain.harness.store.failure_kinds import CRASH, LOST_WRITE, NOT_RECOVERED, format_title
 from splitbrain.harness.store.impact import Damage, Disruption, Impact
 
 _FEW = 5

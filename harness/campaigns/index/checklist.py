@@ -14,9 +14,9 @@ from splitbrain.harness.campaigns.index.hunt_doubts import explain_missing_verdi
 from splitbrain.harness.faults.kinds.narration import join_words
 from splitbrain.harness.judge.cells import CellStatus, judge_cell
 from splitbrain.harness.judge.doubts import SATURATION
+from splitbrain.harness.records.failure_kinds import NOT_RECOVERED
 from splitbrain.harness.report.formatting import Tone, pluralize
 from splitbrain.harness.store.checklist import FAILOVER_PREFIX, Cell, PlannedCell
-from splitbrain.harness.store.failure_kinds import NOT_RECOVERED
 from splitbrain.harness.store.impact import Damage, Impact
 from splitbrain.harness.store.night import EntryRecord, NightRecord, RunRecord
 

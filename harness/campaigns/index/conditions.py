@@ -10,9 +10,9 @@ import hashlib
 
 import msgspec
 
+from splitbrain.harness.records.spec import IDLE, Spec
 from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.store.commands import has_run_options
-from splitbrain.harness.store.spec import IDLE, Spec
 
 _IGNORED = frozenset(
     {"agent", "bug", "image"}  # a fix changes the program

@@ -23,21 +23,13 @@ import msgspec
 
 from splitbrain.harness import store
 from splitbrain.harness.campaigns.index.conditions import Conditions, collect_conditions
+from splitbrain.harness.records import formats
+from splitbrain.harness.records.spec import IDLE
+from splitbrain.harness.records.standings import Standing, count_outcome
 from splitbrain.harness.secrecy import Secrets
-from splitbrain.harness.store import (
-    Outcome,
-    Results,
-    StoreError,
-    TestRecord,
-    file_locks,
-    formats,
-    ownership,
-    paths,
-)
+from splitbrain.harness.store import Outcome, Results, StoreError, TestRecord, file_locks, ownership, paths
 from splitbrain.harness.store.redaction import redact_argument
 from splitbrain.harness.store.signatures import list_keys
-from splitbrain.harness.store.spec import IDLE
-from splitbrain.harness.store.standings import Standing, count_outcome
 from splitbrain.harness.store.upgrade import upgrade
 from splitbrain.harness.store.upgrade.runs import correct_outcome
 

@@ -19,6 +19,7 @@ import msgspec
 from splitbrain.harness.confirmation import count_repeats, judge_control
 from splitbrain.harness.judge.losses import is_far_larger
 from splitbrain.harness.log_errors.record import LoggedError
+from splitbrain.harness.records.standings import Standing
 from splitbrain.harness.records.system_files import is_system_file
 from splitbrain.harness.records.world_traits import get_built_in_traits
 from splitbrain.harness.report.formatting import pluralize
@@ -37,7 +38,6 @@ from splitbrain.harness.store.redaction import HIDDEN
 from splitbrain.harness.store.repeats import SEED, ControlResult, Repeats
 from splitbrain.harness.store.run_directory import CRASH_IMAGE
 from splitbrain.harness.store.signatures import choose_title
-from splitbrain.harness.store.standings import Standing
 
 _EXPECTED_FAILURES = 3
 """A suggested replay has time for so many failures at the measured rate, so that its pass is evidence."""

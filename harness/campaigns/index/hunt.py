@@ -42,10 +42,11 @@ from splitbrain.harness.judge.hunts import (
     list_counted_trials,
     map_promises,
 )
+from splitbrain.harness.records.failure_kinds import format_title
+from splitbrain.harness.records.standings import Standing
 from splitbrain.harness.report.formatting import OUTCOME_NAMES, pluralize
 from splitbrain.harness.report.image_coverage import describe_image_coverage
 from splitbrain.harness.store import FAILED, KEPT, Outcome
-from splitbrain.harness.store.failure_kinds import format_title
 from splitbrain.harness.store.kept_tally import KeptTally, tally_kept_failures
 from splitbrain.harness.store.night import (
     AVAILABLE,
@@ -58,7 +59,6 @@ from splitbrain.harness.store.night import (
 )
 from splitbrain.harness.store.night import read_plan as read_plan
 from splitbrain.harness.store.signatures import choose_title
-from splitbrain.harness.store.standings import Standing
 
 _LATE_CHECKS = "Checks whose work was late, not lost (set `within`)"
 _MISSED = "Drawn, but never took effect"

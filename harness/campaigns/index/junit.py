@@ -18,9 +18,9 @@ from splitbrain.harness.campaigns.index.reasons import describe_reason
 from splitbrain.harness.campaigns.index.remarks import FINDING
 from splitbrain.harness.campaigns.index.view import NightView
 from splitbrain.harness.judge.reasons import Reason
+from splitbrain.harness.records.failure_kinds import format_title
 from splitbrain.harness.report.formatting import Tone
 from splitbrain.harness.store import KEPT, StoreError, paths
-from splitbrain.harness.store.failure_kinds import format_title
 from splitbrain.harness.store.fallback import format_fallback_notices
 from splitbrain.harness.terminal import make_lines_printable
 

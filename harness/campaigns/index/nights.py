@@ -26,13 +26,13 @@ import msgspec
 from splitbrain.harness import store
 from splitbrain.harness.campaigns.index import digests
 from splitbrain.harness.campaigns.index.digests import RunSummary, RunSummaryFile
+from splitbrain.harness.records.standings import Standing
 from splitbrain.harness.store import NewerFormat, StoreError, TestRecord, file_locks, ownership, paths
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store.night import FOLDER as FOLDER
 from splitbrain.harness.store.night import NightRecord
 from splitbrain.harness.store.redaction import hide_in_record
 from splitbrain.harness.store.secret_index import load_secrets
-from splitbrain.harness.store.standings import Standing
 
 PAGE = "index.html"
 """The file name of a night's page, in the night's directory and, for the last night, in the store."""

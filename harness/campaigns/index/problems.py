@@ -23,10 +23,10 @@ import msgspec
 
 from splitbrain.harness.campaigns.index.failures import FailureGroup, build_failure_groups
 from splitbrain.harness.faults.places import PlaceName
+from splitbrain.harness.records.failure_kinds import CRASH, get_kind, get_rank
+from splitbrain.harness.records.standings import Standing, Status
 from splitbrain.harness.store import FAILED
-from splitbrain.harness.store.failure_kinds import CRASH, get_kind, get_rank
 from splitbrain.harness.store.night import EntryRecord, NightRecord, RunRecord
-from splitbrain.harness.store.standings import Standing, Status
 
 
 def list_problems(record: NightRecord) -> list[FailureGroup]:

@@ -14,9 +14,9 @@ from splitbrain.harness.campaigns.index.claim_results import list_claim_entries
 from splitbrain.harness.campaigns.index.digests import RunSummary
 from splitbrain.harness.campaigns.index.grid import OutcomeCell, OutcomeGrid
 from splitbrain.harness.campaigns.index.view import NightView
+from splitbrain.harness.records.spec import IDLE
 from splitbrain.harness.report.formatting import add_availability
 from splitbrain.harness.store.secret_index import load_secrets
-from splitbrain.harness.store.spec import IDLE
 
 
 def build_tables(view: NightView) -> Iterator[OutcomeGrid]:

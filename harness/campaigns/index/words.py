@@ -18,12 +18,12 @@ from splitbrain.harness.campaigns.index.reasons import format_reason_headline
 from splitbrain.harness.campaigns.index.seed_counts import describe_seed_counts
 from splitbrain.harness.campaigns.index.view import NightView, shorten_path
 from splitbrain.harness.judge.reasons import Reason
+from splitbrain.harness.records.failure_kinds import format_title
 from splitbrain.harness.records.world_traits import get_built_in_traits
 from splitbrain.harness.report.formatting import KNOWN_FAILURE, OUTCOME_NAMES, Tone
 from splitbrain.harness.report.formatting import TONES as TONES
 from splitbrain.harness.report.formatting import pluralize as pluralize
 from splitbrain.harness.store import KEPT, Outcome
-from splitbrain.harness.store.failure_kinds import format_title
 from splitbrain.harness.store.night import OUT_OF_TIME, NightRecord, State
 from splitbrain.harness.store.signatures import choose_title
 

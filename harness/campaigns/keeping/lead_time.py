@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from splitbrain.harness.campaigns.shrinking.candidates import copy_with_steps, sum_step_delay_seconds
 from splitbrain.harness.kept.extent import Loss, compute_limit_seconds
+from splitbrain.harness.records.standings import Needs
 from splitbrain.harness.scenarios.scenario import Scenario
-from splitbrain.harness.store.standings import Needs
 
 _LEAD_SECONDS_MIN, _TAIL_SECONDS = 4.0, 3.0
 """The time before a script's first fault, and after its last. No further round fits into the latter."""

@@ -24,8 +24,7 @@ from splitbrain.harness.kept.matching import is_anomaly, match_run
 from splitbrain.harness.kept.needs import are_needs_met, drop_wider_needs, label_step, name_effect
 from splitbrain.harness.options import WrongOption
 from splitbrain.harness.portable import read_runnable_record
-from splitbrain.harness.store import Results, TestRecord, night, run_directory
-from splitbrain.harness.store.failure_kinds import (
+from splitbrain.harness.records.failure_kinds import (
     CRASH,
     NOT_RECOVERED,
     format_title,
@@ -34,6 +33,7 @@ from splitbrain.harness.store.failure_kinds import (
     is_same_family,
     join_key,
 )
+from splitbrain.harness.store import Results, TestRecord, night, run_directory
 from splitbrain.harness.store.repeats import ControlResult
 
 _UNREADABLE = (store.StoreError, BrokenHistory, OSError)

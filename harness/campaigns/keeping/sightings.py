@@ -17,8 +17,9 @@ from splitbrain.harness.campaigns.index.problems import list_problems
 from splitbrain.harness.execution.pool import Labels, Observation
 from splitbrain.harness.history import BrokenHistory
 from splitbrain.harness.kept.extent import Loss
+from splitbrain.harness.records import formats
 from splitbrain.harness.report import embedded_run
-from splitbrain.harness.store import Outcome, StoreError, formats, paths
+from splitbrain.harness.store import Outcome, StoreError, paths
 from splitbrain.harness.store.night import NightRecord, RunRecord
 
 _PUBLISHED_RUNS_MAX = 20

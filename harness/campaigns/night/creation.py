@@ -8,8 +8,8 @@ from pathlib import Path
 from splitbrain.harness import store
 from splitbrain.harness.campaigns.night import order, plan
 from splitbrain.harness.options import Options, RunOptions, read_options, resolve
+from splitbrain.harness.records.standings import KeptRecord
 from splitbrain.harness.store.night import NightRecord, read_recent_nights
-from splitbrain.harness.store.standings import KeptRecord
 
 
 def plan_night(options: RunOptions | Options, path: Path | None) -> NightRecord:

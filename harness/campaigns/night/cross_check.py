@@ -30,10 +30,10 @@ from splitbrain.harness.faults.timeline import find_last_heal_time_ns, list_effe
 from splitbrain.harness.history import History
 from splitbrain.harness.kept.needs import list_labels_before, split_label
 from splitbrain.harness.options.rerun import build_rerun_command
+from splitbrain.harness.records.spec import Spec
+from splitbrain.harness.records.standings import CrossCheck
 from splitbrain.harness.store import Results, TestRecord, ownership
 from splitbrain.harness.store.chosen_load import adopt_chosen_load
-from splitbrain.harness.store.spec import Spec
-from splitbrain.harness.store.standings import CrossCheck
 
 
 class NoRerun(Exception):

@@ -36,11 +36,11 @@ from splitbrain.harness.kept.entries import (
 )
 from splitbrain.harness.kept.matching import match_run
 from splitbrain.harness.kept.sightings import find_doubt, locate_losses
+from splitbrain.harness.records.failure_kinds import get_kind
+from splitbrain.harness.records.standings import KeptRecord, Standing
 from splitbrain.harness.store import FAILED, KEPT, Results, TestRecord
-from splitbrain.harness.store.failure_kinds import get_kind
 from splitbrain.harness.store.failures import list_verdict_failures
 from splitbrain.harness.store.signatures import list_keys, list_red_failures
-from splitbrain.harness.store.standings import KeptRecord, Standing
 from splitbrain.harness.store.upgrade.failure_names import list_renamed_crashes
 
 

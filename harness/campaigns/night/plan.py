@@ -74,13 +74,13 @@ from splitbrain.harness.options import (
     validate,
 )
 from splitbrain.harness.options.fault_plans import describe_with_plan_line, read_plan_text
+from splitbrain.harness.records.spec import Spec
 from splitbrain.harness.registry import UnknownName
 from splitbrain.harness.simulation.cores import CORES
 from splitbrain.harness.simulation.seeds import SweepPlan
 from splitbrain.harness.simulation.topologies import DRAWABLE_FIELDS
 from splitbrain.harness.store.checklist import MODES, Mode
 from splitbrain.harness.store.night import EntryRecord, PlanRecord
-from splitbrain.harness.store.spec import Spec
 from splitbrain.harness.terminal import make_printable
 from splitbrain.harness.text_files import InvalidToml, UnsupportedEncoding, parse_toml, read_text
 from splitbrain.harness.worlds.catalogue import get_world_traits

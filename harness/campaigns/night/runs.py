@@ -40,13 +40,13 @@ from splitbrain.harness.execution.supervisors import TerminalSupervisor
 from splitbrain.harness.faults.plan_text import has_turns
 from splitbrain.harness.history import History
 from splitbrain.harness.options import RunOptions, resolve
+from splitbrain.harness.records.run import CUT_OFF
 from splitbrain.harness.results import write_results_and_report
 from splitbrain.harness.runner import Run
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.secrecy import Secrets
 from splitbrain.harness.store import ProblemRecord, Results, TestRecord, night
 from splitbrain.harness.store.night import EntryRecord, Role, RunRecord
-from splitbrain.harness.store.records import CUT_OFF
 from splitbrain.harness.store.repeats import FaultSet
 from splitbrain.harness.store.secret_index import load_secrets
 from splitbrain.harness.store.signatures import (

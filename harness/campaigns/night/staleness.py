@@ -15,9 +15,9 @@ from typing import TYPE_CHECKING, NamedTuple
 from splitbrain.harness.kept import FILE
 from splitbrain.harness.kept.entries import KeptFailure, Route, is_orphan, read_workload
 from splitbrain.harness.kept.needs import split_label
+from splitbrain.harness.records.failure_kinds import KINDS, get_kind
 from splitbrain.harness.records.system_files import is_system_file
 from splitbrain.harness.secrecy import HIDDEN
-from splitbrain.harness.store.failure_kinds import KINDS, get_kind
 
 if TYPE_CHECKING:
     from splitbrain.harness.systems.described.description import Description

@@ -35,11 +35,11 @@ from splitbrain.harness.execution import (
 from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.faults.plan_files import load_plan
 from splitbrain.harness.options import REAL_WORLD, RunOptions, parse_run_options, resolve
+from splitbrain.harness.records.standings import KeptRecord
 from splitbrain.harness.run.recorder import UnwritableHistory
 from splitbrain.harness.secrecy import hide_recent_secrets
 from splitbrain.harness.store import night
 from splitbrain.harness.store.night import EntryRecord, RunRecord
-from splitbrain.harness.store.standings import KeptRecord
 from splitbrain.harness.workers import capacity, cutoff, pool
 from splitbrain.harness.workers.dask_counts import SharedCounts
 from splitbrain.harness.workers.local import LocalPool

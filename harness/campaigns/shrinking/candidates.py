@@ -17,6 +17,7 @@ from splitbrain.harness.faults.file_calls import ANY_FILE
 from splitbrain.harness.faults.kinds import KILL, SYSCALL, FaultId
 from splitbrain.harness.faults.kinds.traps import GoroutineRecord, TrapRecord
 from splitbrain.harness.faults.timeline import is_fault_start, parse_fault_name
+from splitbrain.harness.records.spec import generate_node_names
 from splitbrain.harness.scenarios.fault_script import (
     FaultScript,
     RecordedStep,
@@ -25,7 +26,6 @@ from splitbrain.harness.scenarios.fault_script import (
     round_seconds,
 )
 from splitbrain.harness.scenarios.scenario import Scenario
-from splitbrain.harness.store.spec import generate_node_names
 
 TRIAL_SECONDS = 12.0
 """The main phase of a first candidate, unless its faults take longer."""

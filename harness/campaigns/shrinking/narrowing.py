@@ -13,8 +13,8 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 
 from splitbrain.harness.faults.kinds import get_fault_kind
-from splitbrain.harness.store.failure_kinds import CRASH, get_kind, get_row
-from splitbrain.harness.store.records import FailureRecord
+from splitbrain.harness.records.failure_kinds import CRASH, get_kind, get_row
+from splitbrain.harness.records.run import FailureRecord
 
 _GUESS_SIZE = 3
 """How many faults a first guess has. A single one may have the wrong victim or length."""

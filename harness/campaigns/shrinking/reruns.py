@@ -15,9 +15,9 @@ from msgspec.structs import replace
 
 from splitbrain.harness.campaigns.shrinking import candidates
 from splitbrain.harness.faults.timeline import is_fault_start
+from splitbrain.harness.records.run import FailureRecord
 from splitbrain.harness.scenarios.fault_script import RecordedStep, ScriptStep, round_seconds
 from splitbrain.harness.scenarios.scenario import Scenario
-from splitbrain.harness.store.records import FailureRecord
 
 _ROUND_SIZES = (2, 1, 3, 5)
 """How many consecutive faults a round has, in turn."""

@@ -20,6 +20,7 @@ from splitbrain.harness.faults.timeline import (
     list_injected_faults,
 )
 from splitbrain.harness.history import History
+from splitbrain.harness.records.spec import PLACEMENT_FIELDS
 from splitbrain.harness.report.findings import locate_failures
 from splitbrain.harness.scenarios.fault_script import FaultScript, RecordedStep, ScriptStep, round_seconds
 from splitbrain.harness.scenarios.scenario import BrokenScenario, Scenario
@@ -27,7 +28,6 @@ from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.store.failures import build_failure, list_problem_failures
 from splitbrain.harness.store.signatures import ALLOWED_SUFFIX
 from splitbrain.harness.store.signatures import list_symptom_keys as list_symptom_keys
-from splitbrain.harness.store.spec import PLACEMENT_FIELDS
 from splitbrain.harness.store.upgrade.failure_names import list_matching_keys
 from splitbrain.nemesis.moments import ELECTION, LOG, parse_moment_option
 from splitbrain.nemesis.schedule import CONSTANT, LEADER, NEXT_LEADER

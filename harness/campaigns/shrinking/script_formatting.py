@@ -21,6 +21,7 @@ from splitbrain.harness.faults.kinds import (
     get_fault_kind,
 )
 from splitbrain.harness.faults.timeline import is_fault_start, parse_fault_name
+from splitbrain.harness.records.failure_kinds import format_title
 from splitbrain.harness.scenarios.fault_script import (
     ELECTION,
     LOG,
@@ -36,7 +37,6 @@ from splitbrain.harness.scenarios.formatting import (
 )
 from splitbrain.harness.scenarios.scenario import Scenario
 from splitbrain.harness.store import redaction
-from splitbrain.harness.store.failure_kinds import format_title
 from splitbrain.harness.terminal import make_printable
 
 

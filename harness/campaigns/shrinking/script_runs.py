@@ -31,6 +31,7 @@ from splitbrain.harness.execution.pool import (
 from splitbrain.harness.history import History
 from splitbrain.harness.kept.entries import SCRIPT
 from splitbrain.harness.kept.needs import find_failure_seconds
+from splitbrain.harness.records.failure_kinds import format_title
 from splitbrain.harness.run.checking import needs_rerun_at_normal_speed
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.runner import Run
@@ -38,7 +39,6 @@ from splitbrain.harness.scenarios.replay import replay
 from splitbrain.harness.scenarios.running import has_only_missed_faults
 from splitbrain.harness.scenarios.scenario import Scenario, write
 from splitbrain.harness.store import Results, paths
-from splitbrain.harness.store.failure_kinds import format_title
 from splitbrain.harness.store.night import FAULT_SCRIPT
 from splitbrain.harness.store.signatures import shows_symptom
 from splitbrain.harness.store.upgrade.failure_names import translate_name

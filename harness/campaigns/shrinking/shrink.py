@@ -33,11 +33,11 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness.faults.kinds import ClockRecord, decode_record
+from splitbrain.harness.records.formats import SCENARIO
+from splitbrain.harness.records.spec import generate_node_names
 from splitbrain.harness.scenarios.running import has_only_missed_faults, has_recorded_failure
 from splitbrain.harness.scenarios.scenario import Fault, RunResult, Scenario, run_scenario
 from splitbrain.harness.scenarios.script import Invocation
-from splitbrain.harness.store.formats import SCENARIO
-from splitbrain.harness.store.spec import generate_node_names
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
 RUNS_MAX = 1500

@@ -19,10 +19,10 @@ from splitbrain.harness.campaigns.shrinking.narrowing import (
 )
 from splitbrain.harness.faults.kinds.traps import TrapRecord
 from splitbrain.harness.faults.timeline import is_fault_start
+from splitbrain.harness.records.run import FailureRecord
 from splitbrain.harness.scenarios.fault_script import RecordedStep, ScriptStep, round_seconds
 from splitbrain.harness.scenarios.scenario import Fault, Scenario
 from splitbrain.harness.store.night import RERUNS
-from splitbrain.harness.store.records import FailureRecord
 
 _MAIN_SECONDS_MIN = 8.0
 """The shortest main phase of a script, unless the failed run's was shorter."""

@@ -8,8 +8,8 @@
     crash_names    the earlier rules for naming a crash
     bug_names      the earlier names of proconsul's bugs
 
-To change a format, raise its number in `harness.store.formats`. A new field needs only a default that is true
-of older files. Any other change needs a step in `documents`.
+To change a format, raise its number in `harness.records.formats`. A new field needs only a default that is
+true of older files. Any other change needs a step in `documents`.
 """
 
 from splitbrain.harness.store.upgrade.documents import (

@@ -17,11 +17,12 @@ import msgspec
 from splitbrain.harness.faults.operations import is_fault_start, parse_fault_name
 from splitbrain.harness.faults.replayed import name_fault
 from splitbrain.harness.file_patterns import classify_file
-from splitbrain.harness.store import formats, ownership, paths
+from splitbrain.harness.records import formats
+from splitbrain.harness.records.failure_kinds import CRASH, NOT_RECOVERED, get_kind
+from splitbrain.harness.records.run import FAILED, Results
+from splitbrain.harness.records.spec import UNKNOWN_ORIGIN
+from splitbrain.harness.store import ownership, paths
 from splitbrain.harness.store.errors import NewerFormat, StoreError
-from splitbrain.harness.store.failure_kinds import CRASH, NOT_RECOVERED, get_kind
-from splitbrain.harness.store.records import FAILED, Results
-from splitbrain.harness.store.spec import UNKNOWN_ORIGIN
 from splitbrain.harness.store.upgrade import messages
 from splitbrain.harness.store.upgrade.bug_names import NEW_BUG_NAMES
 from splitbrain.harness.store.upgrade.declarations import add_declarations

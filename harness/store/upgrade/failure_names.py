@@ -15,8 +15,9 @@ from functools import lru_cache
 
 from msgspec.structs import replace
 
+from splitbrain.harness.records import failure_kinds as kinds
+from splitbrain.harness.records.run import FAILED, ProblemRecord, Results
 from splitbrain.harness.secrecy import hide_recent_secrets
-from splitbrain.harness.store import failure_kinds as kinds
 from splitbrain.harness.store.failures import (
     Failure,
     identify_anomaly,
@@ -24,7 +25,6 @@ from splitbrain.harness.store.failures import (
     list_all_failures,
     list_problem_failures,
 )
-from splitbrain.harness.store.records import FAILED, ProblemRecord, Results
 from splitbrain.harness.verdict import NEVER_RETURNED, Verdict
 
 _SHARED_NAMES = {

@@ -13,7 +13,7 @@ from splitbrain.harness.faults.timeline import (
     list_injected_faults,
 )
 from splitbrain.harness.history import History
-from splitbrain.harness.store.records import Results, TestRecord
+from splitbrain.harness.records.run import Results, TestRecord
 from splitbrain.harness.store.upgrade.messages import derive_error_code
 from splitbrain.harness.verdict import Excuse
 

@@ -19,7 +19,8 @@ from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.faults.plan_text import format_plan, parse_plan, read_faults
 from splitbrain.harness.faults.timeline import list_cluster_fault_states, list_injected_faults
 from splitbrain.harness.history import NEMESIS, History, Op
-from splitbrain.harness.store import StoreError, formats
+from splitbrain.harness.records import formats
+from splitbrain.harness.store import StoreError
 from splitbrain.harness.worlds.disk import journal
 from splitbrain.harness.worlds.disk.journal import Kind, Record
 from splitbrain.harness.worlds.disk.rebuild import RebuiltDisk

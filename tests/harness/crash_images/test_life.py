@@ -16,9 +16,9 @@ from splitbrain.harness.crash_images.history import checks_timeouts, cut_history
 from splitbrain.harness.crash_images.image import Header
 from splitbrain.harness.crash_images.life import choose_life
 from splitbrain.harness.history.op import encode
+from splitbrain.harness.records.spec import Spec
 from splitbrain.harness.run import continuation
 from splitbrain.harness.runner import Run, run_and_check
-from splitbrain.harness.store.spec import Spec
 from splitbrain.workloads.set import Set
 from tests.workloads.controls.rows import ROWS
 from tests.workloads.controls.store import Store

@@ -13,7 +13,7 @@ from splitbrain.harness.crash_images.recording import NoImages, Recording
 from splitbrain.harness.crash_images.signs import Signs
 from splitbrain.harness.crash_images.triage import Check, Observation, Tally, Triage
 from splitbrain.harness.faults.plan_text import parse_plan
-from splitbrain.harness.store.records import FailureRecord
+from splitbrain.harness.records.run import FailureRecord
 from splitbrain.harness.verdict import Evidence, Verdict
 from splitbrain.harness.worlds.disk.cuts import Loss
 from splitbrain.harness.worlds.disk.journal import Kind

@@ -14,12 +14,12 @@ from splitbrain.harness import assembly, cli, options, registry, store
 from splitbrain.harness.execution.recheck import load_stored_test
 from splitbrain.harness.history import History
 from splitbrain.harness.options import resolve
+from splitbrain.harness.records import formats
 from splitbrain.harness.run.checking import check_history_and_decide_outcome
 from splitbrain.harness.scenarios.replay import replay
 from splitbrain.harness.scenarios.scenario import Fault, Scenario
 from splitbrain.harness.scenarios.script import Invocation
 from splitbrain.harness.simulation.sweep import SweepPlan
-from splitbrain.harness.store import formats
 from tests.support.stored_runs import run_record
 
 STORED = Path(__file__).parent / "stored"

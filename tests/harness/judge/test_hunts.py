@@ -10,10 +10,10 @@ from splitbrain.harness.judge.cells import judge_cell
 from splitbrain.harness.judge.exercise import find_exercise
 from splitbrain.harness.judge.hunts import judge_hunt
 from splitbrain.harness.judge.judgement import judge_run
+from splitbrain.harness.records.run import UNCONFIRMED
 from splitbrain.harness.store.checklist import PlannedCell
 from splitbrain.harness.store.impact import Damage, Impact
 from splitbrain.harness.store.night import OUT_OF_TIME, ImageStatistics, RunRecord
-from splitbrain.harness.store.records import UNCONFIRMED
 from splitbrain.harness.verdict import Evidence, Verdict
 from tests.support.absences import build_history, lose
 from tests.support.hunt_records import DECLINED, build_hunt, build_trial

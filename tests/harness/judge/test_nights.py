@@ -22,6 +22,7 @@ from splitbrain.harness.campaigns.night.trial import map_promised_entries
 from splitbrain.harness.cli._ending import conclude, read_night_view
 from splitbrain.harness.judge.judgement import judge_run
 from splitbrain.harness.judge.nights import judge_night
+from splitbrain.harness.records import formats
 from splitbrain.harness.records.availability import AvailabilityPromise
 from splitbrain.harness.report.formatting import OUTCOME_NAMES
 from splitbrain.harness.store import night
@@ -173,7 +174,7 @@ def index_runs(root, name, records):
             summaries.append(
                 digests.RunSummary(
                     **names,
-                    format=store.formats.DIGEST,
+                    format=formats.DIGEST,
                     run=run.folder,
                     night=name,
                     outcome=run.outcome,

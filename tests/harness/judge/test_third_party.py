@@ -16,10 +16,10 @@ from splitbrain.harness.campaigns.night.plan import PlanError
 from splitbrain.harness.history import History
 from splitbrain.harness.judge.judgement import judge_run
 from splitbrain.harness.judge.third_party import BACK, DOWN
+from splitbrain.harness.records.exits import ExitRecord
 from splitbrain.harness.records.options import Options, Roles
 from splitbrain.harness.store import ProblemRecord
 from splitbrain.harness.store.coverage import collect_findings
-from splitbrain.harness.store.exits import ExitRecord
 from splitbrain.harness.store.signatures import list_keys
 from splitbrain.harness.systems.described.system import create_system_from_file
 from splitbrain.harness.test import Environment

@@ -9,8 +9,8 @@ from splitbrain.harness.judge.advisory import demote_failures
 from splitbrain.harness.judge.judgement import judge_run
 from splitbrain.harness.judge.third_party import BACK
 from splitbrain.harness.options import parse_run_options, resolve
+from splitbrain.harness.records.standings import Extent, KeptRecord
 from splitbrain.harness.store import ProblemRecord
-from splitbrain.harness.store.standings import Extent, KeptRecord
 from splitbrain.harness.verdict import Evidence, Verdict
 
 APPLICATION = """

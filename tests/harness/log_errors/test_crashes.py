@@ -13,11 +13,11 @@ from splitbrain.harness.history import History
 from splitbrain.harness.judge.restarts import excuse_problem
 from splitbrain.harness.options import parse_run_options, resolve
 from splitbrain.harness.records.log_patterns import LogPatterns
+from splitbrain.harness.records.standings import KeptRecord
 from splitbrain.harness.run.checking import check_history_and_decide_outcome
 from splitbrain.harness.run.exits import CrashTracker
 from splitbrain.harness.run.problems import Problems, to_problem_record
 from splitbrain.harness.store.signatures import list_keys, shows_symptom
-from splitbrain.harness.store.standings import KeptRecord
 from splitbrain.harness.systems.patroni.adapter import Patroni
 from splitbrain.harness.worlds import Exit
 from tests.support.commands import SPLITBRAIN, get_only_run, run, run_test

@@ -1,6 +1,6 @@
 """Sample values of the run options."""
 
-from splitbrain.harness.store.spec import Spec
+from splitbrain.harness.records.spec import Spec
 
 SAMPLES = {
     "world": {"world": "sim"},

@@ -11,9 +11,9 @@ from splitbrain.harness import options, store
 from splitbrain.harness.campaigns.night import plan, work
 from splitbrain.harness.cli import main
 from splitbrain.harness.options import TABLE, WrongOption, rerun, resolve, validate
+from splitbrain.harness.records.spec import Spec
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.simulation import seeds
-from splitbrain.harness.store.spec import Spec
 from tests.harness.options.samples import SAMPLES, spec_of
 
 BASE = {"workload": "register", "nemesis": "kill"}

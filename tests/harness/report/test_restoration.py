@@ -12,10 +12,10 @@ from splitbrain.harness import registry, report, store
 from splitbrain.harness.campaigns.keeping.problem import read_problem
 from splitbrain.harness.cli import main
 from splitbrain.harness.execution.restoration import restore_run
+from splitbrain.harness.records.spec import Origin
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.simulation.sweep import SweepPlan
 from splitbrain.harness.store.commands import format_published_command
-from splitbrain.harness.store.spec import Origin
 from tests.support.stored_runs import run_record
 
 SECRET = "zq7madeupsecret"

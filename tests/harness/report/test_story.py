@@ -13,6 +13,7 @@ from splitbrain.checkers.invariant import FinalChecks
 from splitbrain.harness import report, store
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.log_errors.record import LoggedError
+from splitbrain.harness.records.standings import Standing
 from splitbrain.harness.report import run_files
 from splitbrain.harness.report.expectations import describe_load
 from splitbrain.harness.report.fault_spans import FaultSpan
@@ -24,7 +25,6 @@ from splitbrain.harness.report.story import _describe_transaction, analyze, read
 from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.store import calls, repeats
 from splitbrain.harness.store.signatures import choose_title
-from splitbrain.harness.store.standings import Standing
 from splitbrain.harness.suite.run import explain_failure
 from tests.harness.report.stories import Story
 from tests.support.pages import text_of

@@ -14,10 +14,10 @@ from splitbrain.harness.history import History, Op
 from splitbrain.harness.judge.doubts import OVERLOADED, downgrade_unreliable_verdict
 from splitbrain.harness.options import parse_options
 from splitbrain.harness.options.resolve import build_test_record
+from splitbrain.harness.records.failure_kinds import format_title
 from splitbrain.harness.run.checking import check_history_on_shared_machine
 from splitbrain.harness.run.crowding import CROWDED, CpuLoadMonitor
 from splitbrain.harness.run.problems import Problem
-from splitbrain.harness.store.failure_kinds import format_title
 from splitbrain.harness.systems.memory.adapter import Memory
 from splitbrain.harness.verdict import Evidence, Verdict
 from splitbrain.harness.workers.load import CpuSample

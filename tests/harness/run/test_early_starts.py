@@ -7,9 +7,9 @@ import pytest
 
 from splitbrain.harness.history import Op
 from splitbrain.harness.judge.restarts import judge_exit, report_early_starts
+from splitbrain.harness.records.exits import ExitRecord
+from splitbrain.harness.records.run import ProblemRecord
 from splitbrain.harness.run.exits import CrashTracker
-from splitbrain.harness.store.exits import ExitRecord
-from splitbrain.harness.store.records import ProblemRecord
 from splitbrain.harness.worlds import Exit
 from splitbrain.harness.worlds.services import RestartPolicy, Supervision
 from tests.support.commands import get_only_run, run_test

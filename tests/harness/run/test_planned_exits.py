@@ -9,9 +9,9 @@ import pytest
 from benchmarks.judgement.planted.planted_server import Behaviour
 from splitbrain.harness import store
 from splitbrain.harness.judge.restarts import judge_exit
+from splitbrain.harness.records.exits import ExitPeriod, ExitRecord
 from splitbrain.harness.run.planned_exits import compare_exits
 from splitbrain.harness.run.problems import Problem
-from splitbrain.harness.store.exits import ExitPeriod, ExitRecord
 from tests.support.commands import ROOT, SPLITBRAIN, get_only_run, run, run_test
 
 SYSTEM = """

@@ -12,12 +12,12 @@ from splitbrain.checkers.leases import Leases
 from splitbrain.harness import assembly
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.options import WrongOption, parse_options, resolve, validate
+from splitbrain.harness.records.spec import Spec
 from splitbrain.harness.run.checking import check_history_and_decide_outcome, needs_rerun_at_normal_speed
 from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.run.speed import list_speed_problems
 from splitbrain.harness.store import Results
 from splitbrain.harness.store.signatures import NOT_RECOVERED, list_failure_signatures
-from splitbrain.harness.store.spec import Spec
 from splitbrain.harness.verdict import EXCUSED_BY, Evidence, Verdict
 from splitbrain.harness.worlds.memory import Memory
 from tests.support.stored_runs import run_record

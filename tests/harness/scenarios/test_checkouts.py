@@ -13,6 +13,7 @@ from splitbrain.harness.campaigns.shrinking import script_runs
 from splitbrain.harness.campaigns.shrinking.script_formatting import format_script_as_pytest_test
 from splitbrain.harness.crash_images.relocation import relocate_node_files
 from splitbrain.harness.options import parse_run_options, resolve, stored
+from splitbrain.harness.records import formats
 from splitbrain.harness.scenarios.fault_script import FaultScript
 from splitbrain.harness.scenarios.scenario import Origin, Scenario, check_trust, encode, read, write
 from splitbrain.harness.trust.search_path import allow_imports_near_file
@@ -140,7 +141,7 @@ def test_again_uses_todays_client(old, relocate, is_shared):
     words = ["--system=app.toml", "--world=netns", f"--agent={old}/bin/server"]
     record = resolve.build_test_record(resolve.fill_in_world(parse_run_options(words))[0], "register", "none")
     run = store.create_run_directory(old.parent / "shared" if is_shared else Path("store"), "run")
-    store.write_test_record(run, replace(record, format=store.formats.TEST))
+    store.write_test_record(run, replace(record, format=formats.TEST))
     new = relocate("tests")
     (new / "app.toml").write_text(SYSTEM.replace("client.py", "other.py"))
     again, _ = resolve.fill_in_world(stored.add_options_of_run(parse_run_options(["--trust"]), new / run))

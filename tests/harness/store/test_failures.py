@@ -17,14 +17,15 @@ from splitbrain.harness.campaigns.shrinking.repeat_records import identify_fault
 from splitbrain.harness.campaigns.shrinking.shrink import shrink
 from splitbrain.harness.cli import machine_output
 from splitbrain.harness.log_errors.record import LoggedError
+from splitbrain.harness.records import formats
+from splitbrain.harness.records.exits import ExitRecord
+from splitbrain.harness.records.failure_kinds import KINDS, KINDS_BY_SOURCE, format_title, get_rank, is_key
 from splitbrain.harness.records.known import KnownResult
 from splitbrain.harness.report.formatting import build_headline
 from splitbrain.harness.scenarios.replay import describe_replay_outcome, replay
 from splitbrain.harness.scenarios.scenario import Scenario, read, simulate
 from splitbrain.harness.scenarios.script import Invocation
-from splitbrain.harness.store import ProblemRecord, Results, formats, repeats, signatures
-from splitbrain.harness.store.exits import ExitRecord
-from splitbrain.harness.store.failure_kinds import KINDS, KINDS_BY_SOURCE, format_title, get_rank, is_key
+from splitbrain.harness.store import ProblemRecord, Results, repeats, signatures
 from splitbrain.harness.store.upgrade.failure_names import translate_name
 from splitbrain.harness.verdict import Evidence, Excuse, Verdict
 from splitbrain.workloads.register import Register

@@ -10,8 +10,9 @@ from msgspec.structs import replace
 from splitbrain.harness import report, store
 from splitbrain.harness.cli import main
 from splitbrain.harness.faults import places
+from splitbrain.harness.records import formats
 from splitbrain.harness.report import embedded_run
-from splitbrain.harness.store import formats, night
+from splitbrain.harness.store import night
 
 SAMPLE = Path(__file__).parents[1] / "execution" / "stored" / "replay-format-4"
 RUN = "store/register-scenario/20260101T000000"

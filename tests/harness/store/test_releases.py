@@ -14,6 +14,7 @@ from splitbrain.harness.crash_images import image
 from splitbrain.harness.faults import places as place_notes
 from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import History
+from splitbrain.harness.records.failure_kinds import format_title, is_key
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.store import (
     EXIT_CODES,
@@ -25,7 +26,6 @@ from splitbrain.harness.store import (
     run_directory,
     samples,
 )
-from splitbrain.harness.store.failure_kinds import format_title, is_key
 from splitbrain.harness.store.setup_record import SetupRecord
 from tests.support.releases import RELEASES
 

@@ -15,9 +15,10 @@ from splitbrain.harness.cli import main
 from splitbrain.harness.crash_images import image
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.kept import entries
+from splitbrain.harness.records import formats
 from splitbrain.harness.report import embedded_run, run_files
 from splitbrain.harness.scenarios import scenario
-from splitbrain.harness.store import formats, night, places
+from splitbrain.harness.store import night, places
 from splitbrain.harness.store.upgrade import upgrade
 from splitbrain.harness.store.upgrade.bug_names import NEW_BUG_NAMES
 from splitbrain.harness.store.upgrade.runs import add_error_codes

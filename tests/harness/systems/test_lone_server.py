@@ -6,8 +6,8 @@ import pytest
 
 from splitbrain.harness import registry
 from splitbrain.harness.assembly import new_test_record
+from splitbrain.harness.records.spec import Spec
 from splitbrain.harness.scenarios.running import simulate_seed
-from splitbrain.harness.store.spec import Spec
 from splitbrain.harness.systems import Options
 
 SYSTEMS = "etcd galera memory mongodb nats patroni postgres proconsul pysyncobj redis zookeeper"

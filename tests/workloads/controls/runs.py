@@ -5,9 +5,9 @@ from msgspec.structs import replace
 
 from splitbrain.harness.assembly import build_test, find_workload, new_test_record
 from splitbrain.harness.records.options import Roles
+from splitbrain.harness.records.spec import Spec
 from splitbrain.harness.runner import Run, run_and_check
 from splitbrain.harness.scenarios.running import record_scenario, simulate_seed
-from splitbrain.harness.store.spec import Spec
 from splitbrain.harness.worlds.sim.loop import disable_automatic_gc
 from tests.workloads.controls import proconsul
 from tests.workloads.controls.defects import AWKWARD

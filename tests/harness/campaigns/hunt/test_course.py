@@ -17,9 +17,9 @@ from splitbrain.harness import store
 from splitbrain.harness.campaigns.index.hunt import format_names_grouped_by_reason, summarize
 from splitbrain.harness.campaigns.night.work import EntryRunner
 from splitbrain.harness.cli import main
-from splitbrain.harness.store import formats
+from splitbrain.harness.records import formats
+from splitbrain.harness.records.failure_kinds import format_title
 from splitbrain.harness.store import night as record
-from splitbrain.harness.store.failure_kinds import format_title
 from splitbrain.harness.store.night import RunRecord, TrialRecord
 from splitbrain.harness.store.signatures import LACKS_EVIDENCE, NOT_SET_UP
 from splitbrain.harness.store.upgrade.failure_names import translate_name

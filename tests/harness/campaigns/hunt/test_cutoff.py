@@ -22,13 +22,13 @@ from splitbrain.harness.judge import hunts
 from splitbrain.harness.judge.judgement import judge_run
 from splitbrain.harness.judge.nights import judge_night
 from splitbrain.harness.options import parse_run_options, resolve
+from splitbrain.harness.records.run import CUT_OFF
 from splitbrain.harness.run import last_wait
 from splitbrain.harness.run.progress import PhaseRecorder
 from splitbrain.harness.run.recovery import RecoveryPhase
 from splitbrain.harness.runner import Run, run_and_check
 from splitbrain.harness.secrecy import Secrets
 from splitbrain.harness.store import night
-from splitbrain.harness.store.records import CUT_OFF
 from splitbrain.harness.verdict import OUTAGE_PROVEN_AT, Evidence, Verdict
 from splitbrain.harness.workers import cutoff
 from tests.support.hunt_records import build_trial

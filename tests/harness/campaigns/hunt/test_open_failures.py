@@ -6,9 +6,9 @@ from splitbrain.harness.campaigns.hunt import session, trials
 from splitbrain.harness.campaigns.hunt.space import build_trial_space
 from splitbrain.harness.campaigns.night.fault_removal import may_meet_need
 from splitbrain.harness.records.options import Roles
+from splitbrain.harness.records.standings import KeptRecord, Standing
 from splitbrain.harness.store.kept_tally import sum_open_seconds, sum_run_seconds
 from splitbrain.harness.store.night import RunRecord, TrialRecord, read_plan
-from splitbrain.harness.store.standings import KeptRecord, Standing
 
 
 def hunt(needs, *options, count=40):

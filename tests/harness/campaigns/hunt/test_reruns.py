@@ -22,10 +22,10 @@ from splitbrain.harness.campaigns.shrinking.reruns import list_rerun_scripts
 from splitbrain.harness.cli import main
 from splitbrain.harness.judge.judgement import amend_results
 from splitbrain.harness.log_errors.record import LoggedError
+from splitbrain.harness.records.run import FailureRecord
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.scenarios.fault_script import FaultScript, RecordedStep, ScriptStep
 from splitbrain.harness.store import night, repeats
-from splitbrain.harness.store.records import FailureRecord
 from splitbrain.harness.systems.memory.adapter import MemoryKV
 from splitbrain.harness.verdict import FINDINGS, Verdict
 from tests.support.night_command import last

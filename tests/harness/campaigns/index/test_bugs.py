@@ -15,9 +15,9 @@ from splitbrain.harness.campaigns.index.nights import NightRuns
 from splitbrain.harness.campaigns.index.summary import format_markdown
 from splitbrain.harness.campaigns.index.view import build_night_view
 from splitbrain.harness.kept.proof import count_required_runs
+from splitbrain.harness.records.run import CapacityRecord
 from splitbrain.harness.store import Outcome
 from splitbrain.harness.store import night as record
-from splitbrain.harness.store.records import CapacityRecord
 from tests.support.nights import Nights, entry, plan
 
 LOST, STALE = "lost-write", "stale-read"

@@ -9,9 +9,9 @@ from splitbrain.harness.campaigns.index.hunt import format_summary, summarize
 from splitbrain.harness.campaigns.index.listing import build_hunt_failure
 from splitbrain.harness.campaigns.index.problems import find_problem, list_problems
 from splitbrain.harness.cli.machine_output import add_night
+from splitbrain.harness.records.run import FailureRecord
+from splitbrain.harness.records.standings import KeptRecord, Standing
 from splitbrain.harness.store import night
-from splitbrain.harness.store.records import FailureRecord
-from splitbrain.harness.store.standings import KeptRecord, Standing
 
 LOST, STALE, STUCK = "lost-write", "stale-read", "not-recovered"
 NUMBERS = count()

@@ -11,10 +11,10 @@ from splitbrain.harness.campaigns.index import digests
 from splitbrain.harness.campaigns.index.night_summary import format_night_summary
 from splitbrain.harness.campaigns.index.nights import read_store
 from splitbrain.harness.campaigns.index.view import build_night_view
+from splitbrain.harness.records.standings import Standing
 from splitbrain.harness.store import repeats
 from splitbrain.harness.store.night import RunRecord
 from splitbrain.harness.store.signatures import list_keys
-from splitbrain.harness.store.standings import Standing
 from tests.support.nights import entry, plan
 from tests.support.pages import text_of
 

@@ -14,11 +14,11 @@ from splitbrain.harness.faults.kinds import decode_record
 from splitbrain.harness.kept.entries import parse_entry
 from splitbrain.harness.options import parse_run_options, resolve
 from splitbrain.harness.records.options import Roles
+from splitbrain.harness.records.run import LoggedError
+from splitbrain.harness.records.standings import Standing
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.store import ProblemRecord, Results
-from splitbrain.harness.store.records import LoggedError
 from splitbrain.harness.store.repeats import FaultSet, Repeats
-from splitbrain.harness.store.standings import Standing
 
 
 @pytest.fixture

@@ -16,9 +16,9 @@ from splitbrain.harness.faults.plan_text import format_plan, parse_plan
 from splitbrain.harness.history import NEMESIS, History, Op
 from splitbrain.harness.options import parse_run_options, resolve
 from splitbrain.harness.records.options import Roles
+from splitbrain.harness.records.standings import KeptRecord, Standing
 from splitbrain.harness.store import ProblemRecord, Results
 from splitbrain.harness.store.night import EntryRecord, NightRecord, PlanRecord, RunRecord, TrialRecord
-from splitbrain.harness.store.standings import KeptRecord, Standing
 from splitbrain.harness.verdict import Verdict
 from tests.support.forgetful_store import write_entry
 

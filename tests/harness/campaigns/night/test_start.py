@@ -16,10 +16,10 @@ from splitbrain.harness.campaigns.index import unstarted
 from splitbrain.harness.campaigns.night import plan
 from splitbrain.harness.cli import main
 from splitbrain.harness.cli.night import format_entry_outcome
+from splitbrain.harness.records.standings import Standing
 from splitbrain.harness.store import paths
 from splitbrain.harness.store.night import EntryRecord, RunRecord
 from splitbrain.harness.store.ownership import PAGES
-from splitbrain.harness.store.standings import Standing
 from splitbrain.harness.systems.proconsul.adapter import Proconsul
 from tests.support import tally
 from tests.support.commands import PYTEST, SPLITBRAIN, build_environment, run

@@ -15,10 +15,10 @@ from splitbrain.harness.campaigns.shrinking.narrowing import (
 )
 from splitbrain.harness.campaigns.shrinking.subsets import ScriptBuilder, SimulationBuilder
 from splitbrain.harness.history import History
+from splitbrain.harness.records.run import FailureRecord
 from splitbrain.harness.scenarios.fault_script import FaultScript, RecordedStep, ScriptStep
 from splitbrain.harness.scenarios.scenario import Fault, PacketOrDiskFault, Scenario, validate
 from splitbrain.harness.store import StoreError, repeats
-from splitbrain.harness.store.records import FailureRecord
 from splitbrain.harness.store.repeats import FaultSet, Repeats
 from splitbrain.nemesis.schedule import FaultTiming, schedule_faults
 

@@ -11,7 +11,7 @@ from typing import Literal, TypeVar
 
 import msgspec
 
-from splitbrain.harness.store.failure_kinds import format_title
+from splitbrain.harness.records.failure_kinds import format_title
 
 Status = Literal["new", "open", "back again"]
 CrossCheck = Literal["not needed", "not run", "no verdict", "passed", "failed"]

@@ -9,14 +9,14 @@ from typing import Literal
 import msgspec
 
 from splitbrain.harness.log_errors.record import LoggedError
+from splitbrain.harness.records import formats
+from splitbrain.harness.records.exits import ExitRecord
 from splitbrain.harness.records.leadership import LeadershipRecord
 from splitbrain.harness.records.options import Options, Roles
 from splitbrain.harness.records.promises import MembershipBounds, Promise
+from splitbrain.harness.records.spec import Spec
+from splitbrain.harness.records.standings import Standing, count_outcome, is_open
 from splitbrain.harness.records.world_traits import WorldTraits, get_built_in_traits
-from splitbrain.harness.store import formats
-from splitbrain.harness.store.exits import ExitRecord
-from splitbrain.harness.store.spec import Spec
-from splitbrain.harness.store.standings import Standing, count_outcome, is_open
 from splitbrain.harness.verdict import Excuse, Verdict
 
 Outcome = Literal[
