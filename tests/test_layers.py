@@ -1,4 +1,4 @@
-"""The source has no import cycle, and its directories import only downward.
+"""The source has no import cycle, and only records cross from running a system to reading its results.
 
 Imports inside functions count. So do those under `TYPE_CHECKING`, except in the simulator, whose loop,
 processes and network refer to each other's types.
@@ -11,34 +11,40 @@ import pytest
 from splitbrain.harness.registry import SYSTEMS
 from tests.support.imports import ROOT, SOURCE, Import, all_imports, find_cycles, siblings
 
-# Each line may import only from the lines below it. A name without a directory is in `prefix`.
-LAYERS = {
-    "harness/": """
-        conftest.py test_promises.py
-        cli plugin.py standalone.py
-        suite
-        scripted
-        campaigns
-        execution simulation
-        crash_images
-        scenarios
-        options runner.py
-        assembly.py results.py
-        report run trust
-        /nemesis /workloads
-        registry.py test.py
-        /checkers
-        kept
-        confirmation.py judge
-        store
-        systems
-        faults
-        generator worlds
-        __init__.py history
-        log_errors file_patterns.py workers workload_profile.py
-        attribute_types.py secrecy text_files.py
-        durations.py errors.py kernels limits.py remedies.py terminal.py verdict.py waiting.py /impl
+# A file belongs to the wing of its longest prefix. A name without a leading slash is in harness/.
+WINGS = {
+    "commands": """
+        test_promises.py conftest.py plugin.py standalone.py cli suite scripted campaigns execution
+        simulation crash_images scenarios
     """,
+    "running": """
+        options runner.py assembly.py trust run registry.py test.py terms.py portable.py spec_paths.py
+        workload_profile.py active_faults.py systems generator worlds workers /nemesis /workloads
+    """,
+    "reading": "results.py report campaigns/index kept confirmation.py judge /checkers",
+    "records": """
+        store records faults history log_errors file_patterns.py text_files.py attribute_types.py secrecy
+        durations.py errors.py kernels limits.py remedies.py terminal.py verdict.py waiting.py __init__.py
+    """,
+    "proconsul": "/impl",
+}
+MAY_IMPORT = {
+    "commands": {"commands", "running", "reading", "records"},
+    "running": {"running", "records"},
+    "reading": {"reading", "records"},
+    "records": {"records"},
+    "proconsul": {"proconsul"},
+}
+# A workload chooses its checkers, and the loop gives them and the judge the finished history.
+CALLED_BY_RUNS = ("checkers/", "harness/judge/")
+WING_OF = {
+    name[1:] if name.startswith("/") else f"harness/{name}": wing
+    for wing, names in WINGS.items()
+    for name in names.split()
+}
+
+# Each line may import only from the lines below it.
+LAYERS = {
     "harness/campaigns/": """
         hunt
         keeping
@@ -55,9 +61,9 @@ LAYERS = {
         __init__.py clocks links
         base_cluster.py world.py
         cluster.py
-        fast_loop.py file_calls.py seccomp.py
+        fast_loop.py seccomp.py
         attempts.py capabilities.py catalogue.py endpoints.py services.py errors.py guarded.py instants.py
-        linux.py losses.py node_logs.py outside_hosts.py resources.py shapes.py signals.py skew.py
+        linux.py losses.py outside_hosts.py resources.py shapes.py signals.py skew.py
         syscall_numbers.py
     """,
     "impl/": """
@@ -80,11 +86,17 @@ LAYERS = {
 
 def heights(prefix):
     lines = reversed(LAYERS[prefix].strip().splitlines())
-    return {
-        name[1:] if name.startswith("/") else prefix + name: height
-        for height, line in enumerate(lines)
-        for name in line.split()
-    }
+    return {prefix + name: height for height, line in enumerate(lines) for name in line.split()}
+
+
+def find_wing(path):
+    return WING_OF[max((name for name in WING_OF if f"{path}/".startswith(f"{name}/")), key=len)]
+
+
+def crosses_wings(found):
+    source, target = find_wing(found.source), find_wing(found.target)
+    is_called_by_run = source == "running" and found.target.startswith(CALLED_BY_RUNS)
+    return target not in MAY_IMPORT[source] and not is_called_by_run
 
 
 def checked_imports():
@@ -100,6 +112,31 @@ def checked_imports():
 def test_no_files_or_directories_import_each_other():
     cycles = find_cycles(checked_imports())
     assert not cycles, "\n\n".join("\n".join(str(step[0]) for step in cycle) for cycle in cycles)
+
+
+def test_only_records_cross_between_the_wings():
+    assert not [str(found) for found in all_imports() if crosses_wings(found)]
+
+
+@pytest.mark.parametrize(
+    ("source", "target"),
+    [
+        ("harness/report/issue.py", "harness/registry.py"),
+        ("harness/campaigns/index/view.py", "harness/campaigns/night/plan.py"),
+        ("harness/store/run_directory.py", "harness/systems/system.py"),
+        ("checkers/catalogue.py", "workloads/register.py"),
+        ("harness/judge/judgement.py", "harness/worlds/cluster.py"),
+        ("harness/run/loop.py", "harness/report/issue.py"),
+    ],
+)
+def test_an_import_across_the_wings_is_found(source, target):
+    assert crosses_wings(Import(source, 1, target, False))
+
+
+def test_the_trust_rules_import_no_adapter():
+    adapters = tuple(f"harness/systems/{name.replace('-', '_')}/" for name in [*SYSTEMS, "consul_api"])
+    found = [one for one in all_imports() if one.source.startswith("harness/trust/")]
+    assert not [str(one) for one in found if one.target.startswith(adapters)]
 
 
 @pytest.mark.parametrize("prefix", LAYERS)
@@ -119,14 +156,6 @@ def test_layers_import_only_downward(prefix):
     assert not upward, "\n".join(upward)
 
 
-def test_the_index_depends_on_the_store_and_not_on_how_runs_are_made():
-    makers = tuple(
-        f"harness/{name}" for name in ("execution", "simulation", "scenarios", "options", "runner")
-    )
-    found = [one for one in all_imports() if one.source.startswith("harness/campaigns/index/")]
-    assert not [str(one) for one in found if one.target.startswith(makers)]
-
-
 def test_a_cycle_is_found_between_directories_although_no_files_form_one():
     there = Import("impl/a/one.py", 1, "impl/b/two.py", False)
     back = Import("impl/b/three.py", 1, "impl/a/four.py", False)
@@ -136,13 +165,21 @@ def test_a_cycle_is_found_between_directories_although_no_files_form_one():
 
 
 def read_tree_of_manual():
-    """Return the paths of the directories and files in the architecture's tree, in its order."""
-    tree = (ROOT / "docs" / "architecture.md").read_text().partition("```text\n")[2].partition("```")[0]
-    listed, parents = [], []
-    for indent, name in re.findall(r"^( *)([\w.]+)", tree, re.MULTILINE):
-        parents[len(indent) // 2 :] = [name]
-        listed.append("/".join(parents))
+    """Return the wing of each directory and file in the architecture's trees, in their order."""
+    text = (ROOT / "docs" / "architecture.md").read_text().partition("## The tree")[2]
+    listed = {}
+    for title, tree in re.findall(r"### (\w+)\n.*?```text\n(.*?)```", text, re.DOTALL):
+        parents = []
+        for indent, name in re.findall(r"^( *)([\w./]+)", tree, re.MULTILINE):
+            parents[len(indent) // 2 :] = [name.rstrip("/")]
+            listed["/".join(parents)] = title.lower()
     return listed
+
+
+def test_the_tree_in_the_manual_shows_the_wings():
+    listed = {name: wing for name, wing in read_tree_of_manual().items() if name.split("/")[0] in SOURCE}
+    del listed["harness"]
+    assert listed == {name: find_wing(name) for name in listed}
 
 
 def test_the_tree_in_the_manual_lists_every_directory():
@@ -165,7 +202,7 @@ def test_the_tree_in_the_manual_lists_every_module_beside_the_directories_of_the
 @pytest.mark.parametrize("prefix", LAYERS)
 def test_the_tree_in_the_manual_has_the_order_of_the_layers(prefix):
     height = heights(prefix)
-    listed = [name for name in read_tree_of_manual() if name in height and name.startswith(prefix)]
+    listed = [name for name in read_tree_of_manual() if name in height]
     assert listed
     assert listed == sorted(listed, key=height.get, reverse=True)
 
@@ -178,13 +215,3 @@ def test_large_init_files_only_export():
         if text.count("\n") > 110 and re.search("^(class|def|async def) ", text, re.MULTILINE)
     ]
     assert not with_logic
-
-
-def test_reports_and_trust_rules_import_no_adapter():
-    adapters = tuple(f"harness/systems/{name.replace('-', '_')}/" for name in [*SYSTEMS, "consul_api"])
-    general = ("harness/report/", "harness/trust/", "harness/campaigns/index/", "harness/store/")
-    assert not [
-        str(one)
-        for one in all_imports()
-        if one.source.startswith(general) and one.target.startswith(adapters)
-    ]
