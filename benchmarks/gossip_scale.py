@@ -33,6 +33,7 @@ from splitbrain.impl.gossip import LAN, MemberChanged, UserEvent, formulas
 from splitbrain.impl.gossip.config import SECOND
 from splitbrain.impl.gossip.effects import Effect, LogWarning
 from splitbrain.impl.simulation.gossip.pool import Pool
+from tests.support import gossip_bounds
 
 PICTURE = Path("gossip-scale.svg")
 EVENTS = 5
@@ -133,7 +134,7 @@ def measured(agents: int, seconds: int, seed: int) -> Figures:
     quiet = alarms(pool, seconds)
     cpu_seconds = time.process_time() - began
 
-    spread_ns = formulas.compute_dissemination_bound_ns(LAN, agents + 1)
+    spread_ns = gossip_bounds.compute_dissemination_bound_ns(LAN, agents + 1)
     spreads = []
     for number in range(EVENTS):
         name = f"event {number}"
@@ -150,7 +151,7 @@ def measured(agents: int, seconds: int, seed: int) -> Figures:
         pool.kill(name)
     survivors = len(pool.list_live_agents())
     wanted = {f"suspected {name}": 1 for name in victims} | {f"failed {name}": survivors for name in victims}
-    times = follow(pool, _change, wanted, formulas.compute_failure_detection_bound_ns(LAN, agents + 1))
+    times = follow(pool, _change, wanted, gossip_bounds.compute_failure_detection_bound_ns(LAN, agents + 1))
     peak_mb = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
 
     gc.unfreeze()  # frozen objects are never collected

@@ -13,8 +13,8 @@ import tempfile
 from pathlib import Path
 
 from splitbrain.harness import report
-from splitbrain.harness.report import screenshot
 from splitbrain.harness.store import protocol_trace
+from tests.support import screenshot
 from tests.support.synthetic_runs import SyntheticRun, requests
 
 DRAWN_SECONDS_MAX = 2.5

@@ -29,7 +29,8 @@ from splitbrain.harness.campaigns.index.claims import READDRESS
 from splitbrain.harness.campaigns.night.simulated_order import GATE_SEED
 from splitbrain.harness.campaigns.shrinking.shrink import RUNS_MAX, shrink
 from splitbrain.harness.scenarios.scenario import encode
-from splitbrain.harness.simulation.sweep import SeedResult, run_seed
+from splitbrain.harness.simulation.seeds import SeedResult
+from splitbrain.harness.simulation.sweep import run_seed
 from tests.support.mutants.catalogue import KEPT, MISSED, MUTANTS, Mutant
 from tests.support.mutants.document import IN_WHOLE_AGENTS, write_section
 

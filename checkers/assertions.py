@@ -23,7 +23,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from splitbrain.harness.faults.timeline import COLLECT_ASSERTIONS
+from splitbrain.harness.faults.operations import COLLECT_ASSERTIONS
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict
 

@@ -28,7 +28,8 @@ import numpy as np
 from splitbrain.checkers.deadlines import allow_for_backoff
 from splitbrain.checkers.service_account import SUCCESS, Attempts, get_service_account
 from splitbrain.harness.errors import ErrorCode
-from splitbrain.harness.faults.timeline import find_last_heal_time_ns, is_fault_operation
+from splitbrain.harness.faults.operations import is_fault_operation
+from splitbrain.harness.faults.timeline import find_last_heal_time_ns
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import UNTESTED, Evidence, Verdict
 

@@ -24,7 +24,8 @@ from dataclasses import dataclass
 
 from splitbrain.checkers._common.decimals import is_number
 from splitbrain.checkers.evidence.final_reads import find_last_reads
-from splitbrain.harness.faults.timeline import find_last_heal_time_ns, is_fault_operation
+from splitbrain.harness.faults.operations import is_fault_operation
+from splitbrain.harness.faults.timeline import find_last_heal_time_ns
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Verdict
 

@@ -33,8 +33,7 @@ from splitbrain.checkers._common.decimals import is_number
 from splitbrain.checkers._common.time_bounds import NEEDS_QUORUM
 from splitbrain.checkers._common.values import make_hashable
 from splitbrain.checkers.counter import Counter, StaleCounter
-from splitbrain.harness.faults.operations import list_fault_operations
-from splitbrain.harness.faults.timeline import is_fault_operation
+from splitbrain.harness.faults.operations import is_fault_operation, list_fault_operations
 from splitbrain.harness.history import OK, History, Op
 from splitbrain.harness.verdict import BY_NODE, EXCUSED_BY, Evidence, Verdict
 

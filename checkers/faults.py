@@ -47,14 +47,12 @@ from splitbrain.harness.faults.kinds import (
     RequestRecord,
     get_fault_kind,
 )
-from splitbrain.harness.faults.kinds.record import decode_leniently
-from splitbrain.harness.faults.operations import list_fault_operations
+from splitbrain.harness.faults.kinds.links import DROPPED
+from splitbrain.harness.faults.kinds.record import PLANNED_FAULT, decode_leniently
+from splitbrain.harness.faults.operations import AWAIT_MOMENT, list_fault_operations
 from splitbrain.harness.faults.replayed import MISSED_FAULT, get_replayed_name, list_missed_faults
 from splitbrain.harness.faults.timeline import (
-    AWAIT_MOMENT,
-    DROPPED,
     OPTIONAL,
-    PLANNED_FAULT,
     ClusterFaultState,
     Fault,
     collect_fault_names,

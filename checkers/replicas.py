@@ -24,7 +24,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from splitbrain.checkers._common.time_bounds import NEEDS_QUORUM
-from splitbrain.harness.faults.timeline import is_fault_operation
+from splitbrain.harness.faults.operations import is_fault_operation
 from splitbrain.harness.history import COMPARE, History
 from splitbrain.harness.history.op import has_version_with_two_values
 from splitbrain.harness.verdict import EXCUSED_BY, Evidence, Verdict

@@ -20,7 +20,7 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness.faults.timeline import SCRIPT, SCRIPT_CALL, SCRIPT_END
+from splitbrain.harness.faults.operations import SCRIPT, SCRIPT_CALL, SCRIPT_END
 from splitbrain.harness.history import NEMESIS, History, Op
 from splitbrain.harness.verdict import EXCUSED_BY, UNTESTED, Evidence, Verdict
 

@@ -45,7 +45,7 @@ from splitbrain.checkers._common.quantiles import compute_quantiles
 from splitbrain.checkers._common.register_columns import NotARegister
 from splitbrain.checkers._common.values import from_hashable, make_hashable
 from splitbrain.checkers.convergence import DIVERGED, Deadline, FinalReads, Read, advise_on_lag
-from splitbrain.harness.faults.timeline import is_fault_operation
+from splitbrain.harness.faults.operations import is_fault_operation
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, pick_most_severe_validity
 

@@ -20,7 +20,8 @@ from __future__ import annotations
 import numpy as np
 
 from splitbrain.checkers._common import describe
-from splitbrain.harness.faults.timeline import find_first_non_link_fault, parse_fault_name
+from splitbrain.harness.faults.operations import parse_fault_name
+from splitbrain.harness.faults.timeline import find_first_non_link_fault
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.verdict import Evidence, Verdict
 

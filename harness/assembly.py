@@ -110,8 +110,9 @@ def find_roles(spec: Spec) -> Roles:
 
     roles = Roles()
     if is_system_file(spec.system):
-        from splitbrain.harness.systems.described.file import InvalidSystemFile, read_description
-        from splitbrain.harness.systems.described.services import assign_roles
+        from splitbrain.harness.systems.described.file import read_description
+        from splitbrain.harness.systems.described.reading import InvalidSystemFile
+        from splitbrain.harness.systems.described.roles import assign_roles
 
         with suppress(InvalidSystemFile, SetupError):
             roles = assign_roles(
@@ -576,7 +577,7 @@ def _add_common_checkers(test: Test, workload_checkers: Sequence[Checker]) -> li
     from splitbrain.checkers.script import ScriptOutcome
     from splitbrain.checkers.total_availability import TotalAvailability
     from splitbrain.harness.errors import ErrorCode
-    from splitbrain.harness.faults.timeline import SCRIPT
+    from splitbrain.harness.faults.operations import SCRIPT
     from splitbrain.harness.judge.doubts import TimingSensitiveChecker
     from splitbrain.harness.judge.exemptions import SurvivedFaults, apply_terms
     from splitbrain.harness.judge.own_functions import apply_terms_to_own_functions

@@ -18,7 +18,6 @@ These further limits are fixed, and defined beside their readers:
 - A Compose project, with aliases, includes and variables expanded: 8 MiB; 384 MiB of Compose's memory; 60 s.
 - Host files: 1 MiB per file; 16,384 characters per line; 100,000 entries or lines; 512 characters per
   pattern; 50,000 keys and values and 64 levels in YAML; 16 levels of includes or jump hosts.
-- A manifest, `.env`, `.dockerignore` or `known_hosts`: 64 MiB.
 - proconsul's configuration: 16 MiB per file; 64 levels of nesting; numbers of 64 bits.
 """
 
@@ -115,7 +114,7 @@ SILENCE = Limit("silence", "the silence of a node's host", 15, "seconds", adjust
 WAIT = Limit("wait", "a trial's wait after the budget", 300, "seconds", adjustable=True)
 
 ALL = (
-    *(NESTING, NUMBER, LINE, UNPACKED),
+    *(NESTING, NUMBER, LINE, UNPACKED, TEXT_FILE),
     *(NODES, SIMULATED_NODES, CLIENTS, SCHEDULE),
     *(PLAN_SIZE, PLAN_FAULTS, PLAN_COMBINATIONS, SCENARIO_SIZE, SCENARIO_TIME, LOG),
     *(OVERRUN, SETUP, SILENCE, WAIT),

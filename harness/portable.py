@@ -270,7 +270,8 @@ def _add_implied_fields(spec: AnySpec) -> AnySpec:
 def _read_implied_fields(system: str, chosen: dict[str, Any]) -> dict[str, Any]:
     if not (is_system_file(system) and os.path.isfile(system)):
         return {}
-    from splitbrain.harness.systems.described.file import InvalidSystemFile, read_description
+    from splitbrain.harness.systems.described.file import read_description
+    from splitbrain.harness.systems.described.reading import InvalidSystemFile
 
     try:
         options = read_description(system).select_options(chosen)

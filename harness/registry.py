@@ -81,7 +81,7 @@ def iter_known_results(names: Sequence[str]) -> Iterator[tuple[str, KnownResult]
 def create_system(name: str) -> System:
     """Return a new instance of the named system's adapter, or of a system file's. Raises UnknownName."""
     if is_system_file(name):
-        from splitbrain.harness.systems.described.file import InvalidSystemFile
+        from splitbrain.harness.systems.described.reading import InvalidSystemFile
         from splitbrain.harness.systems.described.system import create_system_from_file
 
         try:

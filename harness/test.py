@@ -23,9 +23,9 @@ from typing import (
 
 from splitbrain.harness.active_faults import ActiveFaults
 from splitbrain.harness.faults.kinds import KINDS
+from splitbrain.harness.faults.operations import is_fault_start, parse_fault_name
 from splitbrain.harness.faults.plan import PlannedFault
 from splitbrain.harness.faults.plan_text import has_turns
-from splitbrain.harness.faults.timeline import is_fault_start, parse_fault_name
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.systems import Options, Promise, System

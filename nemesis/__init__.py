@@ -60,6 +60,7 @@ The start of a plan's fault also has its label as `planned fault`, and the secon
 `start delay`. The stop of a partition has the number of packets that it stopped as `dropped`.
 """
 
+from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.nemesis.catalogue import list_nemesis_factories, list_unsurvivable_fault_factories
 from splitbrain.nemesis.composition import (
     NONE,
@@ -68,7 +69,7 @@ from splitbrain.nemesis.composition import (
     compose,
     describe_missing_capabilities,
 )
-from splitbrain.nemesis.factory import Factory, NemesisError
+from splitbrain.nemesis.factory import Factory
 from splitbrain.nemesis.schedule import FaultTiming
 from splitbrain.nemesis.selection import build_package
 

@@ -14,16 +14,15 @@ from msgspec import structs
 
 from splitbrain.harness.faults.kinds import FaultRecord, decode_record, get_fault_kind
 from splitbrain.harness.faults.kinds.base import LinkEnds
-from splitbrain.harness.faults.places import note_log_size
-from splitbrain.harness.faults.plan import SAME, SUCCESSOR, PlannedFault
-from splitbrain.harness.faults.timeline import (
+from splitbrain.harness.faults.kinds.record import PLANNED_FAULT, START_DELAY
+from splitbrain.harness.faults.operations import (
     AWAIT_MOMENT,
-    PLANNED_FAULT,
-    START_DELAY,
     is_fault_operation,
     is_fault_start,
     parse_fault_name,
 )
+from splitbrain.harness.faults.places import note_log_size
+from splitbrain.harness.faults.plan import SAME, SUCCESSOR, PlannedFault
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.test import Environment, Nemesis
 from splitbrain.harness.worlds.instants import await_idle

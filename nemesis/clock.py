@@ -23,7 +23,7 @@ from typing import Any
 from splitbrain.harness import generator as gen
 from splitbrain.harness.active_faults import Effect, TimedSkew
 from splitbrain.harness.faults.kinds import FaultId
-from splitbrain.harness.faults.timeline import CHECK_OFFSETS
+from splitbrain.harness.faults.operations import CHECK_OFFSETS
 from splitbrain.harness.generator import Operation, nanoseconds
 from splitbrain.harness.test import Environment, Package
 from splitbrain.harness.worlds import InjectionError, Skew

@@ -33,6 +33,7 @@ from typing import Any
 
 from splitbrain.harness import registry
 from splitbrain.harness.faults.kinds import KINDS, FaultId, FaultKind
+from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.faults.survival import find_unknown_kind_error
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.test import Environment, Package
@@ -40,7 +41,7 @@ from splitbrain.harness.test import Nemesis as FaultInjector
 from splitbrain.harness.worlds import Cluster
 from splitbrain.nemesis import effects
 from splitbrain.nemesis import targets as nodes_of
-from splitbrain.nemesis.factory import Factory, NemesisError, build_package_of_kind
+from splitbrain.nemesis.factory import Factory, build_package_of_kind
 from splitbrain.nemesis.schedule import FaultTiming, schedule_faults
 from splitbrain.nemesis.simple import build_simple_package
 

@@ -6,7 +6,6 @@ from collections.abc import Callable
 from random import Random
 from typing import Any
 
-from splitbrain.harness.faults.plan import NemesisError as NemesisError
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.test import Environment, FaultChartStyle, Nemesis, Package
 from splitbrain.nemesis.schedule import FaultTiming

@@ -28,7 +28,7 @@ from random import Random
 from typing import Any
 
 from splitbrain.harness.faults.kinds.operators import ONLY_RESTARTED
-from splitbrain.harness.faults.timeline import SUBSTITUTE
+from splitbrain.harness.faults.kinds.record import SUBSTITUTE
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.systems import Reconfigurable
 from splitbrain.harness.systems.clients import Indeterminate, Refused

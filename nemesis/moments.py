@@ -200,13 +200,6 @@ class LogFollower:
         other._read = dict(self._read)
         return other
 
-    async def await_line(self, text: str) -> str:
-        """Wait until `text` appears in the log of any node, and return that node."""
-        while True:
-            for node in self.iter_loggers(text):
-                return node
-            await asyncio.sleep(LOG_POLL_SECONDS)
-
     def iter_loggers(self, text: str) -> Iterator[str]:
         """Yield the nodes that have logged `text` since their logs were last read."""
         for node, path in self._paths.items():

@@ -20,7 +20,7 @@ from typing import Any
 
 from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.faults.kinds import FaultId
-from splitbrain.harness.faults.timeline import SHAPED
+from splitbrain.harness.faults.kinds.links import SHAPED
 from splitbrain.harness.generator import Operation, nanoseconds
 from splitbrain.harness.test import Environment, Package
 from splitbrain.harness.worlds import InjectionError, Link, Shape

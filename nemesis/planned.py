@@ -16,6 +16,7 @@ from msgspec import structs
 from splitbrain.harness import generator as gen
 from splitbrain.harness import limits
 from splitbrain.harness.faults.kinds import get_fault_kind
+from splitbrain.harness.faults.kinds.record import JITTER, PLANNED_FAULT, PLANNED_SECONDS
 from splitbrain.harness.faults.plan import (
     RELATIVE_ROLES,
     ROLES,
@@ -28,7 +29,6 @@ from splitbrain.harness.faults.plan import (
     Trigger,
     is_role_or_position,
 )
-from splitbrain.harness.faults.timeline import JITTER, PLANNED_FAULT, PLANNED_SECONDS
 from splitbrain.harness.generator import Generator, nanoseconds
 from splitbrain.harness.test import FallbackFaults, Package, Turn
 from splitbrain.nemesis.aiming import AimedFault, PlanNemesis

@@ -15,8 +15,7 @@ from random import Random
 import msgspec
 
 from splitbrain.harness import generator as gen
-from splitbrain.harness.faults.operations import FaultOperation
-from splitbrain.harness.faults.timeline import is_fault_operation, is_fault_start
+from splitbrain.harness.faults.operations import FaultOperation, is_fault_operation, is_fault_start
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Step, nanoseconds
 from splitbrain.harness.generator.core import GeneratorWrapper, fill_in_process_and_time
 from splitbrain.harness.history import Op

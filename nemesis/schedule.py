@@ -26,7 +26,7 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness.faults.kinds import FaultRecord, get_fault_kind
-from splitbrain.harness.faults.timeline import is_fault_start
+from splitbrain.harness.faults.operations import is_fault_start
 from splitbrain.harness.generator import Context, Generator, Operation, Step, nanoseconds
 from splitbrain.harness.generator.core import GeneratorWrapper
 from splitbrain.harness.history import NEMESIS, Op

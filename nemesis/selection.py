@@ -10,7 +10,7 @@ from random import Random
 from msgspec import structs
 
 from splitbrain.harness.faults.kinds import KINDS, STALLED_DISK, get_fault_kind
-from splitbrain.harness.faults.plan import FaultOption, FaultPlan, InvalidFault, PlannedFault
+from splitbrain.harness.faults.plan import FaultOption, FaultPlan, InvalidFault, NemesisError, PlannedFault
 from splitbrain.harness.faults.plan_text import format_place, format_plan, parse_plan
 from splitbrain.harness.faults.survival import Survival
 from splitbrain.harness.test import Package
@@ -26,7 +26,7 @@ from splitbrain.nemesis.composition import (
     describe_missing_capabilities,
 )
 from splitbrain.nemesis.disk import STALLED
-from splitbrain.nemesis.factory import Factory, NemesisError
+from splitbrain.nemesis.factory import Factory
 from splitbrain.nemesis.planned import (
     ScheduledFault,
     compose_tracks,

@@ -12,7 +12,7 @@ from random import Random
 from typing import Any
 
 from splitbrain.harness.faults.kinds import CRASH_POINT, STARTUP_KINDS, FaultKind
-from splitbrain.harness.faults.timeline import parse_fault_name
+from splitbrain.harness.faults.operations import parse_fault_name
 from splitbrain.harness.generator import Operation, nanoseconds
 from splitbrain.harness.test import Package
 from splitbrain.nemesis import crash_point, grudges

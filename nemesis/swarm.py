@@ -16,6 +16,7 @@ from dataclasses import replace
 from random import Random
 
 from splitbrain.harness.faults.kinds import KINDS, STARTUP_KINDS
+from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.faults.survival import Survival
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.test import Package
@@ -23,7 +24,6 @@ from splitbrain.nemesis import maintenance, membership, sequences, startup
 from splitbrain.nemesis.catalogue import list_nemesis_factories
 from splitbrain.nemesis.composition import build_seeded_package, compose, describe_missing_capabilities
 from splitbrain.nemesis.disk import build_broken_disk_package
-from splitbrain.nemesis.factory import NemesisError
 from splitbrain.nemesis.schedule import PERIODS, FaultTiming
 
 CHANCE = 0.45

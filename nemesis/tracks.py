@@ -26,8 +26,9 @@ from msgspec.structs import replace
 
 from splitbrain.harness import generator as gen
 from splitbrain.harness.faults.kinds import decode_record, get_fault_kind
+from splitbrain.harness.faults.kinds.record import START_DELAY
+from splitbrain.harness.faults.operations import AWAIT_MOMENT, is_fault_operation, is_fault_start
 from splitbrain.harness.faults.plan import Trigger
-from splitbrain.harness.faults.timeline import AWAIT_MOMENT, START_DELAY, is_fault_operation, is_fault_start
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Step, nanoseconds
 from splitbrain.harness.generator.core import get_own_key, identify_fault
 from splitbrain.harness.history import NEMESIS, Op

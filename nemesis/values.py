@@ -17,9 +17,9 @@ from splitbrain.harness.faults import kinds, requests
 from splitbrain.harness.faults.file_calls import ERROR_ACTIONS, Action, Call
 from splitbrain.harness.faults.kinds import NetworkRecord, decode_record
 from splitbrain.harness.faults.kinds.record import list_fields
+from splitbrain.harness.faults.operations import is_fault_start, parse_fault_name
 from splitbrain.harness.faults.shape import NEEDS
 from splitbrain.harness.faults.timeline import FAULTS as FAULTS
-from splitbrain.harness.faults.timeline import is_fault_start, parse_fault_name
 from splitbrain.harness.worlds import CrashStep, DiskCondition, Shape, Skew
 from splitbrain.harness.worlds.links.refusals import ERRORS
 

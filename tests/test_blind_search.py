@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 from benchmarks import blind_search
 from benchmarks.blind_bugs import BUGS, NEEDS_REAL_PROCESSES
-from splitbrain.harness.simulation.sweep import SeedResult
+from splitbrain.harness.simulation.seeds import SeedResult
 from splitbrain.impl.bugs import list_bugs
 
 

@@ -41,7 +41,7 @@ from splitbrain.harness.generator import (
 )
 from splitbrain.harness.history import UNSUPPORTED, History, Op
 from splitbrain.harness.judge.windows import list_windows
-from splitbrain.harness.systems.clients import KV, MISMATCH, NOT_SENT, Deleting, Refused
+from splitbrain.harness.systems.clients import KV, NOT_SENT, Deleting, Refused
 from splitbrain.harness.terms import build_terms
 from splitbrain.harness.test import SINGLE_KEYS, Anomaly, Checker, Client, OnlineChecker, Test, Workload
 from splitbrain.harness.workload_profile import WorkloadProfile
@@ -218,7 +218,7 @@ class RegisterClient:
             case "cas":
                 old, new = operation.value
                 if not await self._kv.cas(key, old, new):
-                    raise Refused(f"{MISMATCH} {old}", code=ErrorCode.MISMATCH)
+                    raise Refused(f"the value was not {old}", code=ErrorCode.MISMATCH)
             case _:
                 raise ValueError(f"no such operation on a register: {operation.f}")
         return operation.value

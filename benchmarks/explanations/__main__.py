@@ -23,8 +23,8 @@ from benchmarks.explanations.cases import CASES, Case
 from benchmarks.explanations.hunts import run_hunt
 from benchmarks.known_bugs.hunts import SPLITBRAIN, HuntError
 from benchmarks.known_bugs.releases import InstallError, Release
-from splitbrain.harness.report import screenshot
 from splitbrain.harness.store import StoreError
+from tests.support import screenshot
 
 _PAGE_SECONDS = 110
 """A busy machine needs longer to draw a page than Selenium waits by default."""

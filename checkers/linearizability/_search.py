@@ -20,10 +20,8 @@ on demand: the search pauses at a missing entry, and resumes when Python has add
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
-from functools import cache
 from typing import Any, Literal
 
 import numpy as np
@@ -50,7 +48,6 @@ __all__ = [
     "WRITE",
     "SearchProblem",
     "SearchResult",
-    "precompile_search_functions",
     "search_for_linearization",
 ]
 
@@ -176,19 +173,6 @@ def _renumber_values(problem: SearchProblem) -> SearchProblem:
 
 def _max_or_zero(numbers: Ints) -> int:
     return int(numbers.max(initial=0))
-
-
-@cache
-def precompile_search_functions() -> None:
-    """Load or compile the search's kernels now, unless the interpreter has budget left for them."""
-    nothing, start = np.array([-1, -1]), np.array([0, 2])
-    for problem in (
-        SearchProblem(np.full(2, TABLE, np.int8), start, nothing, start, start + 1, initial=0, horizon=4),
-        SearchProblem(
-            np.array([WRITE, READ], np.int8), start - 1, -start + 1, start, start + 1, initial=0, horizon=4
-        ),
-    ):
-        search_for_linearization(problem, lambda state, _: state, deadline=math.inf, memory_bytes_max=1 << 24)
 
 
 def _interleave_searches(

@@ -12,8 +12,8 @@ from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.time_bounds import NEEDS_RUNNING_NODES, build_lateness_excuse_details
 from splitbrain.checkers.membership._membership import MembershipHistory
 from splitbrain.checkers.membership.pools import GossipPool
-from splitbrain.harness.faults.operations import list_nemesis_operations
-from splitbrain.harness.faults.timeline import FAULTS, OBSERVATIONS, find_last_heal_time_ns
+from splitbrain.harness.faults.operations import OBSERVATIONS, list_nemesis_operations
+from splitbrain.harness.faults.timeline import FAULTS, find_last_heal_time_ns
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict
 

@@ -15,8 +15,12 @@ from splitbrain.checkers.state_machine.execution import State, build_call
 from splitbrain.checkers.state_machine.explanation import explain_dead_end, explain_unchanged_version
 from splitbrain.checkers.state_machine.machine import ModelCall, StateMachine, list_rules
 from splitbrain.checkers.state_machine.search import Search, SearchTooLarge
-from splitbrain.harness.faults.operations import find_first_start
-from splitbrain.harness.faults.timeline import OBSERVATIONS, is_fault_operation, is_fault_start
+from splitbrain.harness.faults.operations import (
+    OBSERVATIONS,
+    find_first_start,
+    is_fault_operation,
+    is_fault_start,
+)
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Validity, Verdict
 

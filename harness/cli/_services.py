@@ -9,7 +9,7 @@ from typing import Any
 
 from splitbrain.harness.cli._output import CommandError, print_line, print_lines
 from splitbrain.harness.systems import Options
-from splitbrain.harness.systems.described.file import InvalidSystemFile
+from splitbrain.harness.systems.described.reading import InvalidSystemFile
 from splitbrain.harness.systems.described.service import ServiceKeys
 from splitbrain.harness.systems.described.system import create_system_from_file
 

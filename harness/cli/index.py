@@ -15,7 +15,6 @@ from splitbrain.harness.cli._output import (
     CommandError,
     print_line,
 )
-from splitbrain.harness.cli._output import USAGE_ERROR as USAGE_ERROR
 from splitbrain.harness.cli._trust import add_trust_option
 from splitbrain.harness.store import StoreError, check_store_formats, location
 from splitbrain.harness.store.errors import format_error_without_store_hint

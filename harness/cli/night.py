@@ -21,7 +21,6 @@ from typing import TYPE_CHECKING, Any
 from splitbrain.harness import trust
 from splitbrain.harness.campaigns.night import plan
 from splitbrain.harness.campaigns.night.creation import create_night_record
-from splitbrain.harness.campaigns.night.creation import plan_night as plan_night
 from splitbrain.harness.campaigns.night.plan import PlanError
 from splitbrain.harness.campaigns.night.start import explain_failed_start
 from splitbrain.harness.cli import machine_output
@@ -32,8 +31,6 @@ from splitbrain.harness.cli._ending import (
     read_night_view,
     run_to_end,
 )
-from splitbrain.harness.cli._output import INTERRUPTED as INTERRUPTED
-from splitbrain.harness.cli._output import USAGE_ERROR as USAGE_ERROR
 from splitbrain.harness.cli._output import CommandError, print_line
 from splitbrain.harness.cli._trust import add_trust_option
 from splitbrain.harness.options import RunOptions, add_option_groups, read_options, resolve, stored

@@ -22,7 +22,7 @@ import msgspec
 
 from splitbrain.harness import store
 from splitbrain.harness.campaigns import index
-from splitbrain.harness.campaigns.index.hunt import format_duration
+from splitbrain.harness.campaigns.index.failures import format_duration
 from splitbrain.harness.campaigns.keeping.changes import apply_agent_and_settings as apply_agent_and_settings
 from splitbrain.harness.campaigns.night.plan import PlanError, parse_duration
 from splitbrain.harness.campaigns.night.trial import delete_node_data
@@ -54,7 +54,7 @@ from splitbrain.harness.cli._output import (
     print_lines,
 )
 from splitbrain.harness.execution import MissingDependency, find_missing_run_dependency
-from splitbrain.harness.faults.timeline import SCRIPT
+from splitbrain.harness.faults.operations import SCRIPT
 from splitbrain.harness.history import History
 from splitbrain.harness.options import WrongOption
 from splitbrain.harness.portable import read_runnable_record

@@ -24,16 +24,15 @@ from msgspec.structs import replace
 
 from splitbrain.harness.assembly import build_test, explain_missing_promise
 from splitbrain.harness.campaigns.night.simulated_order import GATE_RUNS, GATE_SEED
-from splitbrain.harness.cli._output import BROKEN_INPUT as BROKEN_INPUT
 from splitbrain.harness.cli._output import (
     INTERRUPTED,
+    USAGE_ERROR,
     CommandError,
     describe_error,
     print_error,
     print_line,
     print_lines,
 )
-from splitbrain.harness.cli._output import USAGE_ERROR as USAGE_ERROR
 from splitbrain.harness.cli._trust import Command, add_trust_option
 from splitbrain.harness.cli.index import add_store_argument
 from splitbrain.harness.cli.night import add_worker_pool_options
@@ -55,7 +54,8 @@ from splitbrain.harness.worlds.catalogue import get_world_traits
 
 if TYPE_CHECKING:
     from splitbrain.harness.scenarios.scenario import Scenario
-    from splitbrain.harness.simulation.sweep import SeedResult, SweepPlan, SweepTotals
+    from splitbrain.harness.simulation.seeds import SeedResult
+    from splitbrain.harness.simulation.sweep import SweepPlan, SweepTotals
 
 
 _TRUST = "run any code and commands that the scenario names"

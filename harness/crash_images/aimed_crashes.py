@@ -25,7 +25,7 @@ from splitbrain.harness.crash_images.points import Point
 from splitbrain.harness.crash_images.recording import SYNC_SECONDS, Recording
 from splitbrain.harness.faults.kinds import KILL, get_fault_kind
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
-from splitbrain.harness.faults.timeline import AWAIT_MOMENT, is_fault_start, parse_fault_name
+from splitbrain.harness.faults.operations import AWAIT_MOMENT, is_fault_start, parse_fault_name
 from splitbrain.harness.generator import Operation, nanoseconds
 from splitbrain.harness.history import History
 from splitbrain.harness.records.node_files import JOURNAL

@@ -21,7 +21,7 @@ from splitbrain.harness.execution.run import (
     find_missing_run_dependency,
 )
 from splitbrain.harness.execution.supervisors import TerminalSupervisor
-from splitbrain.harness.faults.timeline import SCRIPT
+from splitbrain.harness.faults.operations import SCRIPT
 from splitbrain.harness.history import History
 from splitbrain.harness.results import write_results_and_report
 from splitbrain.harness.run.checking import needs_rerun_at_normal_speed

@@ -34,29 +34,13 @@ from splitbrain.harness.faults.kinds import (
     decode_record,
     get_fault_kind,
 )
-from splitbrain.harness.faults.kinds.links import DROPPED as DROPPED
-from splitbrain.harness.faults.kinds.links import SHAPED as SHAPED
-from splitbrain.harness.faults.kinds.record import JITTER as JITTER
-from splitbrain.harness.faults.kinds.record import PLANNED_FAULT as PLANNED_FAULT
-from splitbrain.harness.faults.kinds.record import PLANNED_SECONDS as PLANNED_SECONDS
-from splitbrain.harness.faults.kinds.record import SPARED_SERVICES as SPARED_SERVICES
-from splitbrain.harness.faults.kinds.record import START_DELAY as START_DELAY
-from splitbrain.harness.faults.kinds.record import SUBSTITUTE as SUBSTITUTE
-from splitbrain.harness.faults.operations import AWAIT_MOMENT as AWAIT_MOMENT
-from splitbrain.harness.faults.operations import CHECK_OFFSETS as CHECK_OFFSETS
-from splitbrain.harness.faults.operations import COLLECT_ASSERTIONS as COLLECT_ASSERTIONS
-from splitbrain.harness.faults.operations import OBSERVATIONS as OBSERVATIONS
-from splitbrain.harness.faults.operations import SCRIPT as SCRIPT
-from splitbrain.harness.faults.operations import SCRIPT_CALL as SCRIPT_CALL
-from splitbrain.harness.faults.operations import SCRIPT_END as SCRIPT_END
+from splitbrain.harness.faults.kinds.links import DROPPED
 from splitbrain.harness.faults.operations import (
     FaultOperation,
+    is_fault_operation,
     list_fault_operations,
     list_nemesis_operations,
 )
-from splitbrain.harness.faults.operations import is_fault_operation as is_fault_operation
-from splitbrain.harness.faults.operations import is_fault_start as is_fault_start
-from splitbrain.harness.faults.operations import parse_fault_name as parse_fault_name
 from splitbrain.harness.history import History, Op
 
 Link = tuple[str, str]

@@ -22,6 +22,7 @@ from typing import get_args
 from splitbrain.harness.judge.hunts import judge_hunt, list_counted_trials
 from splitbrain.harness.judge.outcomes import WEIGHT
 from splitbrain.harness.judge.reasons import Code, Reason, combine_reasons
+from splitbrain.harness.records.failure_kinds import LACKS_EVIDENCE
 from splitbrain.harness.records.system_files import is_system_file
 from splitbrain.harness.store import FAILED, KEPT, Outcome
 from splitbrain.harness.store.night import (
@@ -35,7 +36,6 @@ from splitbrain.harness.store.night import (
     RunRecord,
     find_missing_world,
 )
-from splitbrain.harness.store.signatures import LACKS_EVIDENCE
 
 _SKIPS: Mapping[str, Reason] = {
     CANNOT_START: Reason("cannot-start"),

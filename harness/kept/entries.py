@@ -22,8 +22,7 @@ from splitbrain.harness.kept.needs import drop_wider_needs, label_planned_fault,
 from splitbrain.harness.records import formats
 from splitbrain.harness.records.failure_kinds import CRASH, NOT_RECOVERED, get_kind, is_key
 from splitbrain.harness.records.options import Roles
-from splitbrain.harness.records.standings import Extent
-from splitbrain.harness.records.standings import Needs as Needs
+from splitbrain.harness.records.standings import Extent, Needs
 from splitbrain.harness.records.system_files import is_system_file
 from splitbrain.harness.store.errors import NewerFormat, StoreError
 from splitbrain.harness.store.run_directory import CRASH_IMAGE
@@ -228,8 +227,8 @@ def parse_entry(text: str, directory: Path) -> KeptFailure:
         raise InvalidEntry(str(error)) from error
     try:
         reject_newer_format(FILE, top.get("format", int, 1), path)
-    except NewerFormat as error:
-        raise InvalidEntry(str(error)) from error
+    except NewerFormat:
+        top.fail("format", f"this release reads only format {formats.KEPT_FAILURE}", "upgrade splitbrain")
     top.check_keys(_TOP_KEYS)
     if (status := top.get_text("status").lower()) not in ("open", "fixed"):
         top.fail("status", f"there is no status {status!r}")

@@ -22,7 +22,7 @@ from typing import Generic, Literal, TypeVar
 
 from msgspec.structs import replace
 
-from splitbrain.harness.kept.entries import KeptFailure, select_entries
+from splitbrain.harness.kept.entries import KeptFailure
 from splitbrain.harness.kept.extent import Loss, describe_excess
 from splitbrain.harness.kept.needs import are_needs_met, imply_kill, is_match
 from splitbrain.harness.records.failure_kinds import CRASH, NOT_RECOVERED, get_kind
@@ -45,18 +45,6 @@ class Match(Generic[_Entry]):
     """A sentence on why an open entry with the key and the faults does not accept the failure."""
     implied: frozenset[str] = frozenset()
     """The implied labels that count for the failure (rule 6)."""
-
-
-def match_failure(
-    entries: Iterable[KeptFailure], system: str, key: str, labels: Collection[str]
-) -> Match[KeptFailure]:
-    """Match a failure that came after faults with these labels. `system` is the value of `--system`."""
-    return match_entries(select_entries(entries, system), key, labels)
-
-
-def match_entries(entries: Iterable[_Entry], key: str, labels: Collection[str]) -> Match[_Entry]:
-    """Like `match_failure`, for the entries of the run's system or a night's records of them."""
-    return match_run(entries, {key: labels}, {})[key]
 
 
 def match_run(

@@ -7,6 +7,7 @@ validate  rejects options that contradict each other, the system or the world
 rerun     from a `Spec` back to a command line
 """
 
+from splitbrain.harness.faults.defaults import NIGHTLY as NIGHTLY
 from splitbrain.harness.options.parsing import Options as Options
 from splitbrain.harness.options.parsing import add_limit_option as add_limit_option
 from splitbrain.harness.options.parsing import add_option_groups as add_option_groups
@@ -19,7 +20,6 @@ from splitbrain.harness.options.parsing import parse_options as parse_options
 from splitbrain.harness.options.parsing import parse_run_options as parse_run_options
 from splitbrain.harness.options.parsing import read_options as read_options
 from splitbrain.harness.options.table import IN_MEMORY as IN_MEMORY
-from splitbrain.harness.options.table import NIGHTLY as NIGHTLY
 from splitbrain.harness.options.table import REAL_WORLD as REAL_WORLD
 from splitbrain.harness.options.table import SIMULATED_WORLD as SIMULATED_WORLD
 from splitbrain.harness.options.table import TABLE as TABLE

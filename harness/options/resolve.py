@@ -38,7 +38,7 @@ from splitbrain.harness.worlds.catalogue import find_world_of_system
 from splitbrain.harness.worlds.world import WorldWithPrivateCopies
 
 if TYPE_CHECKING:
-    from splitbrain.harness.systems.described.file import Description
+    from splitbrain.harness.systems.described.description import Description
 
 
 def fill_in_world(options: RunOptions) -> tuple[RunOptions, str | None]:
@@ -86,7 +86,8 @@ def read_system_file(options: RunOptions | Options) -> Description | None:
     """
     if not is_system_file(name := read_options(options).system):
         return None
-    from splitbrain.harness.systems.described.file import InvalidSystemFile, read_description
+    from splitbrain.harness.systems.described.file import read_description
+    from splitbrain.harness.systems.described.reading import InvalidSystemFile
 
     with suppress(InvalidSystemFile):
         return read_description(name)

@@ -11,9 +11,9 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness import assembly, portable, registry, store, trust
+from splitbrain.harness.faults.operations import SCRIPT
 from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.faults.plan_files import is_plan_file
-from splitbrain.harness.faults.timeline import SCRIPT
 from splitbrain.harness.options import (
     TABLE,
     RunOptions,

@@ -12,7 +12,6 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, fields
 from typing import TYPE_CHECKING, Any, Literal
 
-from splitbrain.harness.faults.defaults import NIGHTLY as NIGHTLY
 from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.options.numbers import (
     parse_count,

@@ -211,7 +211,7 @@ def _check_client(options: RunOptions) -> None:
 
 def _check_system_file(options: RunOptions) -> None:
     """Raise WrongOption if a system file does not fit the workloads, the world or its Compose file."""
-    from splitbrain.harness.systems.described.services import assign_roles
+    from splitbrain.harness.systems.described.roles import assign_roles
     from splitbrain.harness.systems.described.system import DescribedSystem
 
     if (description := resolve.read_system_file(options)) is None:

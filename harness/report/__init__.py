@@ -21,7 +21,6 @@ prepare the protocol view, `series` and `charts` the Bokeh charts, and `run_logs
 log viewer. The templates and scripts are page.html, overview.html, story.html, pictures.html, page.css,
 page.js, logs.js and protocol.js. `pages`, base.css and base.js are shared with the store's index.
 
-`python -m splitbrain.harness.report.screenshot` takes a screenshot of a report.
 """
 
 from splitbrain.harness.report.run_page import render_page, write

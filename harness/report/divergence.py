@@ -15,8 +15,9 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from splitbrain.harness.faults.wording import format_nodes
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.report.formatting import format_nodes, format_value
+from splitbrain.harness.report.formatting import format_value
 from splitbrain.harness.store import Results
 from splitbrain.harness.store.anomalies import classify_anomalies
 from splitbrain.harness.verdict import Evidence, Verdict

@@ -22,9 +22,9 @@ import math
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
-from pathlib import Path
 from typing import NamedTuple
 
+from splitbrain.harness.faults.wording import format_nodes
 from splitbrain.harness.history import Op
 from splitbrain.harness.records.system_files import is_system_file
 from splitbrain.harness.report import (
@@ -33,17 +33,14 @@ from splitbrain.harness.report import (
     leaders,
     log_events,
     operation_table,
-    run_files,
-    run_logs,
 )
 from splitbrain.harness.report.fault_spans import FaultSpan, list_fault_spans, select_background
 from splitbrain.harness.report.findings import ANOMALY, FAILED_CHECK, WRONG_EVENT, Finding, locate_failures
-from splitbrain.harness.report.formatting import format_duration, format_nodes, format_seconds, format_value
+from splitbrain.harness.report.formatting import format_duration, format_seconds, format_value
 from splitbrain.harness.report.logs import Log
 from splitbrain.harness.report.roles import DEPOSED, LEADER, RoleTimeline
 from splitbrain.harness.report.run_files import StoredRun
 from splitbrain.harness.store.protocol_trace import ProtocolEvent
-from splitbrain.harness.terminal import make_printable
 
 GROUPS_MAX = 12
 """The number of groups of affected operations that the report lists."""
@@ -104,25 +101,6 @@ class Explanation:
     def sentences(self) -> list[str]:
         rest = [" ".join(map(str, self.involved)), *self.context, self.summary]
         return [f"{self.title}: {self.finding.text}", *filter(None, rest)]
-
-    @property
-    def response_lines(self) -> list[str]:
-        """The operations whose responses were recorded, for a terminal."""
-        return [
-            f"  {format_seconds(row.sent)}  {row.text} via {row.node} got: {row.response}"
-            for row in self.operations
-            if row.response
-        ]
-
-
-def explain_run(directory: Path) -> list[str]:
-    """Return the explanation of the run in `directory` as sentences for a terminal, or [] if there is
-    nothing to explain. Raises NotADirectoryError or NewerFormat."""
-    run = run_files.load(directory)
-    findings = list_findings(run)
-    logs = run_logs.read_logs(run, findings[-1].at) if findings else []
-    explanations = build_explanations(run, findings, logs)
-    return [make_printable(line) for one in explanations for line in (*one.sentences, *one.response_lines)]
 
 
 def list_findings(run: StoredRun) -> list[Finding]:

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from splitbrain.harness.faults.kinds.narration import join_words
+from splitbrain.harness.faults.wording import format_nodes
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.report import lock_holders
 from splitbrain.harness.report.divergence import (
@@ -15,12 +16,7 @@ from splitbrain.harness.report.divergence import (
     find_first_divergence,
     parse_replica_differences,
 )
-from splitbrain.harness.report.formatting import (
-    format_duration,
-    format_nodes,
-    format_operation,
-    format_seconds,
-)
+from splitbrain.harness.report.formatting import format_duration, format_operation, format_seconds
 from splitbrain.harness.store import ProblemRecord, Results
 from splitbrain.harness.store.anomalies import (
     ClassifiedAnomaly,

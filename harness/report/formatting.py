@@ -12,7 +12,7 @@ from typing import Any, Literal, get_args
 from splitbrain.harness.faults.kinds import FaultRecord, decode_record
 from splitbrain.harness.faults.wording import describe_partition as describe_partition
 from splitbrain.harness.faults.wording import format_duration as format_duration
-from splitbrain.harness.faults.wording import format_nodes as format_nodes
+from splitbrain.harness.faults.wording import format_nodes
 from splitbrain.harness.faults.wording import format_seconds as format_seconds
 from splitbrain.harness.history import OK, OPEN, Op
 from splitbrain.harness.report.outage_evidence import find_outage_evidence

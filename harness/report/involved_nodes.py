@@ -9,10 +9,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from splitbrain.harness.faults.wording import format_nodes
 from splitbrain.harness.records.leadership import LeadershipRecord
 from splitbrain.harness.report.fault_spans import FaultSpan
 from splitbrain.harness.report.findings import Finding
-from splitbrain.harness.report.formatting import format_nodes, format_seconds
+from splitbrain.harness.report.formatting import format_seconds
 from splitbrain.harness.report.roles import DEPOSED, LEADER, RoleTimeline
 
 _UNKNOWN = "not known"

@@ -12,9 +12,10 @@ from splitbrain.checkers.service_account import DECLINE, ERROR, Attempts, Period
 from splitbrain.checkers.service_record import select_requests
 from splitbrain.harness.faults.kinds import get_fault_kind
 from splitbrain.harness.faults.kinds.narration import join_words, quote
+from splitbrain.harness.faults.wording import format_nodes
 from splitbrain.harness.history import History
 from splitbrain.harness.report.fault_spans import FaultSpan
-from splitbrain.harness.report.formatting import format_duration, format_nodes
+from splitbrain.harness.report.formatting import format_duration
 
 ATTEMPTS_MIN = 3
 """Fewer failed attempts are no outage."""

@@ -8,7 +8,7 @@ from typing import Any
 
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.report.formatting import format_value
-from splitbrain.harness.report.raft_rules import RULES as RULES
+from splitbrain.harness.report.raft_rules import RULES
 from splitbrain.harness.report.shades import LabelledFault
 from splitbrain.harness.store import Results
 from splitbrain.harness.store.protocol_trace import ProtocolEvent

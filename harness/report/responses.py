@@ -9,7 +9,7 @@ from functools import lru_cache
 from pathlib import Path
 from typing import NamedTuple
 
-from splitbrain.harness.faults.timeline import is_fault_start
+from splitbrain.harness.faults.operations import is_fault_start
 from splitbrain.harness.history import History
 from splitbrain.harness.judge.responses import DOUBTED_CODES, name_operation
 from splitbrain.harness.records.masks import mask_variables

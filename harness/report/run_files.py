@@ -19,7 +19,7 @@ from typing import TypeVar
 import msgspec
 
 from splitbrain.checkers.script import reveal_requests
-from splitbrain.harness.faults.timeline import SCRIPT, SCRIPT_CALL
+from splitbrain.harness.faults.operations import SCRIPT, SCRIPT_CALL
 from splitbrain.harness.history import BrokenHistory, History
 from splitbrain.harness.history.op import InvalidEventLine, decode_lines
 from splitbrain.harness.records import node_files

@@ -8,7 +8,7 @@ import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from splitbrain.harness.faults.timeline import SCRIPT
+from splitbrain.harness.faults.operations import SCRIPT
 from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.records.failure_kinds import format_title
 from splitbrain.harness.records.standings import is_open

@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from splitbrain.harness.faults.kinds import get_fault_kind
-from splitbrain.harness.faults.operations import FaultOperation
-from splitbrain.harness.faults.timeline import (
+from splitbrain.harness.faults.operations import (
     SCRIPT_CALL,
     SCRIPT_END,
+    FaultOperation,
     is_fault_operation,
     is_fault_start,
     parse_fault_name,

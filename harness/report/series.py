@@ -13,11 +13,8 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.harness.faults.operations import list_nemesis_operations
-from splitbrain.harness.faults.timeline import (
-    CHECK_OFFSETS,
-    list_injected_faults,
-)
+from splitbrain.harness.faults.operations import CHECK_OFFSETS, list_nemesis_operations
+from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import FAIL, INFO, OK, History
 from splitbrain.harness.report.formatting import (
     describe_fault_effect,
@@ -299,14 +296,6 @@ def build_latency_table(history: History) -> list[LatencyTableRow]:
             LatencyTableRow(f, succeeded, failed, unknown, [format_duration(value) for value in quantiles])
         )
     return table
-
-
-def extract_membership_intervals(history: History, nodes: Sequence[str]) -> list[ObservedStatusInterval]:
-    """Return the intervals during which one node saw another with a given status, such as alive or failed.
-
-    With more than OBSERVERS_MAX nodes, only the worst status reported for each member is returned.
-    """
-    return condense_views(extract_views(history, "members"), nodes)
 
 
 def condense_views(

@@ -16,9 +16,7 @@ from splitbrain.harness.history import History
 from splitbrain.harness.judge.doubts import has_only_outages_in_doubt
 from splitbrain.harness.judge.judgement import collect_sentences, decide, judge_run
 from splitbrain.harness.judge.outages import OUTAGES
-from splitbrain.harness.judge.outcomes import WEIGHT as WEIGHT
 from splitbrain.harness.judge.outcomes import pick_most_severe_outcome as pick_most_severe_outcome
-from splitbrain.harness.judge.outcomes import verdict_to_outcome as verdict_to_outcome
 from splitbrain.harness.judge.responses import judge_both_readings
 from splitbrain.harness.kernels.timing import COMPILATION, read_checker_clock
 from splitbrain.harness.run.crowding import CpuLoadMonitor

@@ -8,7 +8,6 @@ from __future__ import annotations
 import os
 from collections.abc import Mapping, Sequence
 
-from splitbrain.harness.judge.doubts import CROWDED as CROWDED
 from splitbrain.harness.store.samples import Sample
 from splitbrain.harness.workers import load
 

@@ -21,8 +21,8 @@ from splitbrain.checkers.evidence.requirement import (
 from splitbrain.harness import generator as gen
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.faults.kinds import FaultRecord
-from splitbrain.harness.faults.operations import FaultOperation
-from splitbrain.harness.faults.timeline import ClusterFaultState, find_last_heal_time_ns, is_fault_start
+from splitbrain.harness.faults.operations import FaultOperation, is_fault_start
+from splitbrain.harness.faults.timeline import ClusterFaultState, find_last_heal_time_ns
 from splitbrain.harness.generator import Context, Generator, Operation, Source
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.run.client_restarts import HEALTHY_CODES

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from splitbrain.harness.faults.kinds import get_fault_kind
-from splitbrain.harness.faults.timeline import is_fault_start, parse_fault_name
+from splitbrain.harness.faults.operations import is_fault_start, parse_fault_name
 from splitbrain.harness.history import NEMESIS, Op
 from splitbrain.harness.judge.restarts import (
     EARLY_START,

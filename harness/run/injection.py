@@ -10,19 +10,21 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness.faults.kinds import KINDS, decode_record, get_fault_kind
-from splitbrain.harness.faults.operations import list_fault_operations
-from splitbrain.harness.faults.timeline import (
+from splitbrain.harness.faults.kinds.links import DROPPED
+from splitbrain.harness.faults.kinds.record import SPARED_SERVICES
+from splitbrain.harness.faults.operations import (
     AWAIT_MOMENT,
-    DROPPED,
-    PLANNED,
-    SPARED_SERVICES,
-    collect_fault_names,
-    find_last_heal_time_ns,
     is_fault_operation,
     is_fault_start,
+    list_fault_operations,
+    parse_fault_name,
+)
+from splitbrain.harness.faults.timeline import (
+    PLANNED,
+    collect_fault_names,
+    find_last_heal_time_ns,
     list_effective_faults,
     list_injected_faults,
-    parse_fault_name,
 )
 from splitbrain.harness.generator import Operation, nanoseconds
 from splitbrain.harness.generator.core import identify_fault

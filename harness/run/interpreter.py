@@ -41,7 +41,12 @@ from random import Random
 from typing import Any
 
 from splitbrain.harness.errors import ErrorCode, Unanswered, describe_exception, get_code_and_status
-from splitbrain.harness.faults.timeline import AWAIT_MOMENT, SCRIPT_CALL, is_fault_operation, parse_fault_name
+from splitbrain.harness.faults.operations import (
+    AWAIT_MOMENT,
+    SCRIPT_CALL,
+    is_fault_operation,
+    parse_fault_name,
+)
 from splitbrain.harness.generator import (
     PENDING,
     Generator,

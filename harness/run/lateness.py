@@ -16,10 +16,9 @@ from typing import TYPE_CHECKING
 
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.history import Op
-from splitbrain.harness.judge.doubts import OVERLOADED as OVERLOADED
-from splitbrain.harness.judge.doubts import UNCLEAR_RESPONSES
+from splitbrain.harness.judge.doubts import CROWDED, OVERLOADED, UNCLEAR_RESPONSES
 from splitbrain.harness.run.aftermath import CLOCK_SET_BACK, ClockSetback
-from splitbrain.harness.run.crowding import CROWDED, CpuLoadMonitor
+from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.problems import Problems
 from splitbrain.harness.systems.declared import describe_bound
 

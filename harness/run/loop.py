@@ -70,8 +70,7 @@ from splitbrain.harness.run.lateness import note_busy_switch
 from splitbrain.harness.run.measured_writes import MeasuredWrites
 from splitbrain.harness.run.phases import PhaseRunner, get_burst_size
 from splitbrain.harness.run.probe_restarts import report_probe_restarts
-from splitbrain.harness.run.problems import Problem as Problem
-from splitbrain.harness.run.problems import Problems
+from splitbrain.harness.run.problems import Problem, Problems
 from splitbrain.harness.run.recorder import Recorder, UnwritableHistory
 from splitbrain.harness.run.sampling import Sampler
 from splitbrain.harness.run.secret_sources import SecretCollector

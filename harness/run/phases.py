@@ -7,8 +7,9 @@ from contextlib import nullcontext
 from typing import Any, Protocol, runtime_checkable
 
 from splitbrain.harness import generator as gen
+from splitbrain.harness.faults.operations import COLLECT_ASSERTIONS, is_fault_start
 from splitbrain.harness.faults.plan import PlannedFault
-from splitbrain.harness.faults.timeline import COLLECT_ASSERTIONS, is_fault_start, list_cluster_fault_states
+from splitbrain.harness.faults.timeline import list_cluster_fault_states
 from splitbrain.harness.generator import Generator, Operation
 from splitbrain.harness.generator.core import get_own_key
 from splitbrain.harness.generator.timing import stagger_bursts

@@ -16,12 +16,8 @@ from collections import Counter
 from collections.abc import Sequence
 
 from splitbrain.harness.faults.kinds import get_fault_kind
-from splitbrain.harness.faults.timeline import (
-    is_fault_operation,
-    is_fault_start,
-    list_injected_faults,
-    parse_fault_name,
-)
+from splitbrain.harness.faults.operations import is_fault_operation, is_fault_start, parse_fault_name
+from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import History
 from splitbrain.harness.run.problems import Problems
 from splitbrain.harness.systems.declared import describe_bound

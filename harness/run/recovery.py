@@ -27,11 +27,12 @@ from splitbrain.harness.faults.timeline import ClusterFaultState
 from splitbrain.harness.generator import PENDING, Context, Generator, Source, Step, Thread
 from splitbrain.harness.generator.core import PassiveWrapper
 from splitbrain.harness.history import Op
+from splitbrain.harness.judge.doubts import CROWDED, OVERLOADED
 from splitbrain.harness.run.client_restarts import HEALTHY_CODES, ClientRestarts
-from splitbrain.harness.run.crowding import CROWDED, CpuLoadMonitor
+from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.driver import PhaseDriver
 from splitbrain.harness.run.evidence import EvidenceCollection, extend_default_deadline
-from splitbrain.harness.run.lateness import OVERLOADED, Overtime, note_missed_default
+from splitbrain.harness.run.lateness import Overtime, note_missed_default
 from splitbrain.harness.run.settling import SettlingPoller
 from splitbrain.harness.run.slow_reads import GrowingTimeout
 from splitbrain.harness.run.starvation import Starvation, compute_conclusive_seconds

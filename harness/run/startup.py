@@ -14,7 +14,7 @@ from functools import partial
 from splitbrain.harness import limits
 from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.faults.kinds import STARTUP_KINDS
-from splitbrain.harness.faults.timeline import SCRIPT
+from splitbrain.harness.faults.operations import SCRIPT
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.run.assertions import enable_assertions
 from splitbrain.harness.systems import MayRejectReadinessProbes, Options, System, await_nodes

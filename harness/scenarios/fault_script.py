@@ -28,8 +28,8 @@ from typing import Annotated, Any, Protocol
 import msgspec
 
 from splitbrain.harness.faults.kinds import FaultId, FaultRecord, decode_record, get_fault_kind
+from splitbrain.harness.faults.operations import is_fault_start, parse_fault_name
 from splitbrain.harness.faults.requests import RequestPlace
-from splitbrain.harness.faults.timeline import is_fault_start, parse_fault_name
 from splitbrain.nemesis.values import describe_explicit_value, list_victims
 from splitbrain.nemesis.values import list_partition_sides as list_partition_sides
 

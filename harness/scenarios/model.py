@@ -25,9 +25,9 @@ from splitbrain.harness.assembly import (
 )
 from splitbrain.harness.faults.kinds import KILL, KINDS, POWER
 from splitbrain.harness.faults.kinds.processes import PowerRecord
+from splitbrain.harness.faults.operations import is_fault_start, parse_fault_name
 from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.faults.replayed import name_fault, require_fault
-from splitbrain.harness.faults.timeline import is_fault_start, parse_fault_name
 from splitbrain.harness.generator import Operation, nanoseconds
 from splitbrain.harness.generator.core import identify_fault
 from splitbrain.harness.records import formats

@@ -7,12 +7,8 @@ from dataclasses import dataclass
 from typing import Any
 
 from splitbrain.harness.faults.kinds import FaultRecord
-from splitbrain.harness.faults.operations import FaultOperation
-from splitbrain.harness.faults.timeline import (
-    AWAIT_MOMENT,
-    PLANNED,
-    is_fault_operation,
-)
+from splitbrain.harness.faults.operations import AWAIT_MOMENT, FaultOperation, is_fault_operation
+from splitbrain.harness.faults.timeline import PLANNED
 from splitbrain.harness.history import History
 from splitbrain.harness.run.progress import PhaseRecorder
 from splitbrain.harness.scenarios.model import Fault

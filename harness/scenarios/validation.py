@@ -10,8 +10,8 @@ from typing import Any
 
 from splitbrain.harness import limits, registry, trust
 from splitbrain.harness.faults.kinds import KINDS, STARTUP_KINDS, get_fault_kind
+from splitbrain.harness.faults.operations import is_fault_operation, is_fault_start, parse_fault_name
 from splitbrain.harness.faults.plan_text import list_own_kinds
-from splitbrain.harness.faults.timeline import is_fault_operation, is_fault_start, parse_fault_name
 from splitbrain.harness.options import limits as run_limits
 from splitbrain.harness.records.spec import PLACEMENT_FIELDS, PROJECT_FIELDS
 from splitbrain.harness.records.system_files import is_system_file

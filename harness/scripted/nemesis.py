@@ -10,7 +10,7 @@ from dataclasses import dataclass, field, replace
 from random import Random
 from typing import Any
 
-from splitbrain.harness.faults.timeline import SCRIPT, SCRIPT_CALL, SCRIPT_END
+from splitbrain.harness.faults.operations import SCRIPT, SCRIPT_CALL, SCRIPT_END
 from splitbrain.harness.generator import (
     PENDING,
     Context,

@@ -15,7 +15,7 @@ import msgspec
 
 from splitbrain.checkers.script import RequestOperation
 from splitbrain.harness.errors import Disconnected, Indeterminate, Refused
-from splitbrain.harness.faults.timeline import SCRIPT_CALL
+from splitbrain.harness.faults.operations import SCRIPT_CALL
 from splitbrain.harness.history import VersionedValue
 from splitbrain.harness.scripted.nemesis import ClusterAction, PendingOperation
 from splitbrain.harness.scripted.session import Session

@@ -21,11 +21,10 @@ from splitbrain.checkers.script import RequestCheck
 from splitbrain.harness import assembly
 from splitbrain.harness.campaigns import index
 from splitbrain.harness.execution import Destination, TestSupervisor, run_in_store
-from splitbrain.harness.faults.timeline import SCRIPT, SCRIPT_END
+from splitbrain.harness.faults.operations import SCRIPT, SCRIPT_END
 from splitbrain.harness.history import History
 from splitbrain.harness.runner import Run, run_and_check
 from splitbrain.harness.scripted.nemesis import PendingOperation, ScriptedFaults
-from splitbrain.harness.scripted.options import TIME_LIMIT_SECONDS as TIME_LIMIT_SECONDS
 from splitbrain.harness.scripted.turns import SANDBOX_LOCK, Turns
 from splitbrain.harness.store import KEPT, Results, TestRecord
 from splitbrain.harness.test import Environment

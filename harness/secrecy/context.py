@@ -144,11 +144,6 @@ _NAME_OF_DATA = re.compile(
 _DISTINCT_LENGTH_MIN = 6
 
 
-def redact_text(text: str) -> str:
-    """Return a message or a log without the values that their context shows to be secret."""
-    return replace_spans(text, find_marked_values(text))
-
-
 def is_password_name(name: str) -> bool:
     """Return whether a name marks even a short value as a secret. "auth" may also choose a method."""
     return re.search(rf"(?:{_SURE_WORD}|(?<![a-z])pwd?)$", name, re.IGNORECASE) is not None

@@ -16,9 +16,9 @@ from splitbrain.harness import registry
 from splitbrain.harness.assembly import build_test, find_default_time_limit, new_test_record
 from splitbrain.harness.assembly import find_workload as workload_of
 from splitbrain.harness.faults.kinds import decode_record
+from splitbrain.harness.faults.operations import is_fault_start
 from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.faults.plan_text import format_plan
-from splitbrain.harness.faults.timeline import is_fault_start
 from splitbrain.harness.options import (
     SIMULATED_WORLD,
     Options,

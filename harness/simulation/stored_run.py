@@ -12,7 +12,8 @@ from splitbrain.harness.results import write_results_and_report
 from splitbrain.harness.run.checking import check_history_and_decide_outcome
 from splitbrain.harness.runner import Run, write_record
 from splitbrain.harness.scenarios import scenario
-from splitbrain.harness.simulation.sweep import SeedResult, SeedResultWithHistory
+from splitbrain.harness.simulation.seeds import SeedResult
+from splitbrain.harness.simulation.sweep import SeedResultWithHistory
 from splitbrain.harness.store import ProblemRecord, TestRecord
 
 

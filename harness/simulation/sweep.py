@@ -28,12 +28,9 @@ from splitbrain.harness.scenarios.names import make_file_stem
 from splitbrain.harness.scenarios.scenario import Scenario, write
 from splitbrain.harness.simulation.budget import TimeBudget
 from splitbrain.harness.simulation.coverage import CoverageTotals
-from splitbrain.harness.simulation.seeds import RATES as RATES
-from splitbrain.harness.simulation.seeds import SeedResult as SeedResult
+from splitbrain.harness.simulation.seeds import SeedResult, make_worker_death_result
 from splitbrain.harness.simulation.seeds import SeedResultWithHistory as SeedResultWithHistory
 from splitbrain.harness.simulation.seeds import SweepPlan as SweepPlan
-from splitbrain.harness.simulation.seeds import count_faults as count_faults
-from splitbrain.harness.simulation.seeds import make_worker_death_result
 from splitbrain.harness.simulation.seeds import run_seed as run_seed
 from splitbrain.harness.simulation.seeds import run_seed_with_history as run_seed_with_history
 from splitbrain.harness.store import Outcome

@@ -23,10 +23,8 @@ from splitbrain.harness.records.run import TestRecord
 from splitbrain.harness.records.spec import BaseSpec
 from splitbrain.harness.secrecy import Secrets, context
 from splitbrain.harness.secrecy.context import HIDDEN as HIDDEN
-from splitbrain.harness.secrecy.context import list_secrets as list_secrets
+from splitbrain.harness.secrecy.context import list_secrets, redact_source
 from splitbrain.harness.secrecy.context import redact_configuration as redact_configuration
-from splitbrain.harness.secrecy.context import redact_source as redact_source
-from splitbrain.harness.secrecy.context import redact_text as redact_text
 from splitbrain.harness.store import paths
 from splitbrain.harness.store.upgrade import upgrade
 

@@ -17,11 +17,13 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from splitbrain.harness.records.failure_kinds import ALLOWED_SUFFIX as ALLOWED_SUFFIX
 from splitbrain.harness.records.failure_kinds import (
+    ALLOWED_SUFFIX,
     CRASH,
     KINDS,
+    LACKS_EVIDENCE,
     NO_VERDICT,
+    NOT_SET_UP,
     capitalize,
     format_title,
     get_kind,
@@ -30,15 +32,12 @@ from splitbrain.harness.records.failure_kinds import (
     join_key,
 )
 from splitbrain.harness.records.failure_kinds import DIVERGED as DIVERGED
-from splitbrain.harness.records.failure_kinds import LACKS_EVIDENCE as LACKS_EVIDENCE
 from splitbrain.harness.records.failure_kinds import NOT_RECOVERED as NOT_RECOVERED
-from splitbrain.harness.records.failure_kinds import NOT_SET_UP as NOT_SET_UP
 from splitbrain.harness.records.known import KnownResult
 from splitbrain.harness.records.run import UNCLASSIFIED
 from splitbrain.harness.store import FAILED, KEPT, ProblemRecord, Results
 from splitbrain.harness.store.anomalies import list_deciding_verdicts
-from splitbrain.harness.store.failures import NAME_MAX, Failure, list_all_failures
-from splitbrain.harness.store.failures import strip_run_specific_details as strip_run_specific_details
+from splitbrain.harness.store.failures import NAME_MAX, Failure, list_all_failures, strip_run_specific_details
 from splitbrain.harness.store.upgrade.failure_names import (
     get_symptom_name,
     list_matching_keys,

@@ -14,7 +14,7 @@ import pytest
 from msgspec.structs import replace
 
 from splitbrain.harness import store
-from splitbrain.harness.faults.timeline import SCRIPT
+from splitbrain.harness.faults.operations import SCRIPT
 from splitbrain.harness.options import read_options, resolve
 from splitbrain.harness.records import node_files
 from splitbrain.harness.records.failure_kinds import format_title

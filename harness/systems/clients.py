@@ -29,9 +29,7 @@ if TYPE_CHECKING:  # a client may run on a host that lacks the packages that `hi
 
 
 NOT_SENT = "not sent"
-"""A `Refused` that has no code and whose message has this prefix gets `ErrorCode.NOT_SENT`."""
-MISMATCH = "the value was not"
-"""A `Refused` that has no code and whose message has this prefix gets `ErrorCode.MISMATCH`."""
+"""How the message of a `Refused` with `ErrorCode.NOT_SENT` begins."""
 
 
 class KV(Protocol):

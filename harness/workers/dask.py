@@ -55,15 +55,6 @@ def connect(address: str) -> Any:
         raise DaskClusterUnavailable(f"--on={address}: there is no scheduler: {error}") from error
 
 
-def count_worker_threads(client: Any) -> int:
-    """Return the total number of threads on the Dask cluster's workers.
-
-    The result is at least 1, so that a task is queued even before any worker has joined.
-    """
-    of_workers: dict[str, int] = client.nthreads()
-    return max(1, sum(of_workers.values()))
-
-
 class DaskWorkerPool:
     """A `pool.WorkerPool` that runs one job for each thread of a Dask cluster."""
 

@@ -22,8 +22,6 @@ from splitbrain.impl.http.response import HttpError, Response
 from splitbrain.impl.requests import Reply
 from splitbrain.impl.state import Query, Store
 
-STATES = ("any", catalog.PASSING, catalog.WARNING, catalog.CRITICAL)
-
 
 class ListChecksInState(Query[list[Check]], frozen=True, tag="Health.ChecksInState"):
     """A query for the health checks whose status is `state`, or for all checks if `state` is "any"."""

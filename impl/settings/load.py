@@ -197,12 +197,6 @@ def list_unsupported_key_warnings(settings: Settings) -> list[str]:
     return warnings
 
 
-def build_agent_config(settings: Settings, *, dev: bool = False) -> AgentConfig:
-    """Build an `AgentConfig` from merged settings. Raises BrokenConfig if a value is invalid."""
-    config, _ = _build_config(settings, dev=dev)
-    return config
-
-
 def _build_config(
     settings: Settings, *, dev: bool, warnings: list[str] | None = None
 ) -> tuple[AgentConfig, set[str]]:

@@ -11,7 +11,8 @@ import pytest
 
 from splitbrain.harness import store
 from splitbrain.harness.campaigns.night import plan
-from splitbrain.harness.campaigns.night.work import EntryJob, EntryRunner, TrialContext
+from splitbrain.harness.campaigns.night.context import TrialContext
+from splitbrain.harness.campaigns.night.work import EntryJob, EntryRunner
 from splitbrain.harness.history import History
 from splitbrain.harness.options import parse_options
 from splitbrain.harness.verdict import Verdict

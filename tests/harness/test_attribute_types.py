@@ -10,11 +10,11 @@ from splitbrain import Nemesis, System, Workload, workloads
 from splitbrain.harness import registry
 from splitbrain.harness.assembly import find_workload
 from splitbrain.harness.attribute_types import find_type_error
+from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.registry import UnknownName
 from splitbrain.harness.systems.memory import Memory
 from splitbrain.harness.worlds import World
 from splitbrain.nemesis.custom import load_user_nemesis_factory
-from splitbrain.nemesis.factory import NemesisError
 from splitbrain.workloads.register import Register
 from tests.support.commands import PYTEST, SPLITBRAIN, run
 

@@ -14,7 +14,6 @@ import pytest
 from splitbrain import nemesis
 from splitbrain.harness import generator as gen
 from splitbrain.harness.faults.kinds import KINDS, decode_record
-from splitbrain.harness.faults.kinds.processes import describe_unwritten_power_cuts
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.generator.simulate import filter_invocations, simulate_successes
 from splitbrain.harness.systems import Options
@@ -48,7 +47,7 @@ def test_a_power_cut_says_on_whose_disk_nothing_was_ever_written(tmp_path: Path)
                 assert told["nodes"] == ["n1"]
                 record = decode_record("power", told)
                 assert record.has_taken_effect
-                assert ("the disk of n1" in (describe_unwritten_power_cuts([record]) or "")) != hit
+                assert record.has_only_unwritten_disks != hit
         finally:
             await cluster.close()
 

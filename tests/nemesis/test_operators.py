@@ -21,9 +21,10 @@ from splitbrain.harness.generator import Operation
 from splitbrain.harness.options import resolve, validate
 from splitbrain.harness.systems import Options, System
 from splitbrain.harness.systems.clients import Refused
+from splitbrain.harness.systems.consul_api.features import HTTP_PORT
 from splitbrain.harness.systems.etcd.adapter import Etcd
 from splitbrain.harness.systems.memory.adapter import Memory
-from splitbrain.harness.systems.proconsul.adapter import HTTP_PORT, Proconsul
+from splitbrain.harness.systems.proconsul.adapter import Proconsul
 from splitbrain.harness.systems.support.http import HttpClient
 from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds import Cluster, SetupError

@@ -14,7 +14,7 @@ import pytest
 
 from splitbrain import nemesis
 from splitbrain.harness import generator as gen
-from splitbrain.harness.faults.timeline import CHECK_OFFSETS
+from splitbrain.harness.faults.operations import CHECK_OFFSETS
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.generator.simulate import filter_invocations, simulate_successes
 from splitbrain.harness.systems import Options, System

@@ -12,8 +12,9 @@ from splitbrain.harness.campaigns.shrinking.candidates import select_fault_steps
 from splitbrain.harness.campaigns.shrinking.script_extraction import extract_fault_script_steps
 from splitbrain.harness.campaigns.shrinking.script_injection import build_script_test
 from splitbrain.harness.campaigns.shrinking.shrink import shrink
+from splitbrain.harness.faults.kinds.record import PLANNED_FAULT
 from splitbrain.harness.faults.plan import NemesisError
-from splitbrain.harness.faults.timeline import PLANNED_FAULT, list_injected_faults
+from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import History
 from splitbrain.harness.records.spec import Spec, generate_node_names
 from splitbrain.harness.run.loop import run_synchronously

@@ -11,7 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec import structs
 
-from splitbrain.harness.campaigns.hunt.trials import pool_faults
+from splitbrain.harness.campaigns.hunt.draw import pool_faults
 from splitbrain.harness.faults.plan_text import format_plan, parse_plan
 from splitbrain.harness.scenarios.scenario import simulate_seed
 from splitbrain.harness.simulation.seeds import SweepPlan, run_seed

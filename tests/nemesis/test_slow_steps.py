@@ -10,7 +10,7 @@ from splitbrain.harness import assembly
 from splitbrain.harness.campaigns.shrinking.candidates import select_fault_steps
 from splitbrain.harness.campaigns.shrinking.script_extraction import extract_fault_script_steps
 from splitbrain.harness.campaigns.shrinking.script_injection import build_script_test
-from splitbrain.harness.faults.timeline import START_DELAY
+from splitbrain.harness.faults.kinds.record import START_DELAY
 from splitbrain.harness.history import History
 from splitbrain.harness.records.spec import Spec
 from splitbrain.harness.run.loop import run_synchronously

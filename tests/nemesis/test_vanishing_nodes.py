@@ -16,7 +16,7 @@ from splitbrain.harness.generator import Operation
 from splitbrain.harness.run.audit import FaultVerifier
 from splitbrain.harness.scenarios.model import Fault, Scenario
 from splitbrain.harness.systems import Options, addresses
-from splitbrain.harness.systems.described.file import InvalidSystemFile
+from splitbrain.harness.systems.described.reading import InvalidSystemFile
 from splitbrain.harness.systems.described.roles import assign_roles
 from splitbrain.harness.systems.described.system import create_system_from_file
 from splitbrain.harness.systems.etcd.adapter import Etcd

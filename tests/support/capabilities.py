@@ -188,7 +188,7 @@ def _is_hub_refused():
 def _explain_why_no_browser_starts():
     from selenium.common import WebDriverException
 
-    from splitbrain.harness.report import screenshot
+    from tests.support import screenshot
 
     if (missing := screenshot.find_missing_dependency()) is not None:
         return missing

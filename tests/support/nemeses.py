@@ -11,9 +11,9 @@ from typing import Any
 from splitbrain import nemesis
 from splitbrain.harness import generator as gen
 from splitbrain.harness.faults.file_calls import SYSCALL_CAPABILITIES
+from splitbrain.harness.faults.operations import parse_fault_name
 from splitbrain.harness.faults.plan import PlannedFault
 from splitbrain.harness.faults.plan_text import parse_place
-from splitbrain.harness.faults.timeline import parse_fault_name
 from splitbrain.harness.generator.simulate import filter_invocations, simulate_successes
 from splitbrain.harness.history import Op
 from splitbrain.harness.systems import Options

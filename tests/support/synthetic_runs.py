@@ -12,6 +12,7 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness.history import Op, encode
+from splitbrain.harness.records.leadership import LeadershipRecord
 from splitbrain.harness.store import FaultChartStyleRecord, Results, TestRecord
 from splitbrain.harness.verdict import Evidence, Verdict
 
@@ -45,6 +46,8 @@ class SyntheticRun:
             nodes=self.nodes, servers=nodes, reads="stale", agent=None, concurrency=_CONCURRENCY,
             rate=operations / self.seconds, time_limit=60.0, operation_timeout=5.0,
             promise="Reads with ?consistent are linearizable (Consul's documentation of consistency modes).",
+            activity="write unique numbers to a few keys, and read them", client_functions=["read", "write"],
+            leadership=LeadershipRecord(has_client_agents=True),
             marks=_MARKS if faults else [], skipped={"pause": "this world cannot stop a process"},
             versions={"splitbrain": "0.1.0", "Python": "3.11.2", "Linux": "6.1.0", "proconsul": "0.1.0"},
         )  # fmt: skip

@@ -10,7 +10,7 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness.generator.simulate import simulate
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.store.failures import list_verdict_failures
-from splitbrain.harness.systems.described.file import InvalidSystemFile
+from splitbrain.harness.systems.described.reading import InvalidSystemFile
 from splitbrain.harness.systems.described.system import create_system_from_file
 from splitbrain.workloads import lock
 

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from splitbrain.harness import generator as gen
+from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.generator.simulate import simulate
 from splitbrain.harness.history import Op, OpType
@@ -23,14 +24,17 @@ from splitbrain.workloads.register import (
 
 
 def served(operation: Callable[[Op, dict[str, Any]], Any], count: int = 3000) -> list[Op]:
-    """The events of so many operations on a store that does each at once, or refuses with the text of it."""
+    """The events of so many operations on a store that does each at once, or refuses it."""
     values: dict[str, Any] = {}
 
     def complete(invoked: Op) -> Op:
         refusal = operation(invoked, values)
         ended: OpType = "ok" if refusal is None else "fail"
         value = values.get(str(invoked.key)) if invoked.f == "read" else invoked.value
-        return Op(0, invoked.time + 10, ended, invoked.process, invoked.f, invoked.key, value, refusal)
+        error, code = refusal and str(refusal), refusal and refusal.code
+        return Op(
+            0, invoked.time + 10, ended, invoked.process, invoked.f, invoked.key, value, error, code=code
+        )
 
     return simulate(
         gen.clients(gen.limit(count, RegisterGenerator(create_initial_keys(), KEYS_AT_A_TIME))),
@@ -39,12 +43,12 @@ def served(operation: Callable[[Op, dict[str, Any]], Any], count: int = 3000) ->
     )
 
 
-def done(invoked: Op, values: dict[str, Any]) -> str | None:
+def done(invoked: Op, values: dict[str, Any]) -> Refused | None:
     key = str(invoked.key)
     if invoked.f == "cas":
         old, new = invoked.value
         if values.get(key) != old:
-            return f"the value was not {old}"
+            return Refused(f"the value was not {old}", code=ErrorCode.MISMATCH)
         values[key] = new
     elif invoked.f == "write":
         values[key] = invoked.value
@@ -63,7 +67,7 @@ def test_one_key_of_three_is_deleted_and_has_a_short_life() -> None:
 def test_a_key_outlives_an_outage_so_that_its_loss_can_be_seen() -> None:
     calls = iter(range(3000))
 
-    def down_for_long(invoked: Op, values: dict[str, Any]) -> str | None:
+    def down_for_long(invoked: Op, values: dict[str, Any]) -> Refused | None:
         return "connection refused" if 100 <= next(calls) < 2500 else done(invoked, values)
 
     keys = [op.key for op in served(down_for_long) if op.type != "invoke"]
@@ -98,9 +102,9 @@ async def test_who_cannot_delete_says_so_and_is_not_asked_again() -> None:
     with pytest.raises(Refused) as refused:
         await client.invoke(Operation("write", None, "r2", 0))
 
-    def unable(invoked: Op, values: dict[str, Any]) -> str | None:
+    def unable(invoked: Op, values: dict[str, Any]) -> Refused | None:
         deletes = invoked.f == "write" and invoked.value is None
-        return str(refused.value) if deletes else done(invoked, values)
+        return refused.value if deletes else done(invoked, values)
 
     asked = [op for op in served(unable) if op.type == "invoke" and op.f == "write" and op.value is None]
     assert 1 <= len(asked) <= 3, "those that are under way when the first says it"

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from splitbrain.harness import limits
 from splitbrain.harness.campaigns.index import hunt as result
-from splitbrain.harness.report.formatting import pluralize
+from splitbrain.harness.campaigns.index.failures import format_duration, pluralize
 from splitbrain.harness.store.night import NightRecord, read_plan
 
 _SILENCE_SECONDS = 60.0
@@ -48,7 +48,7 @@ class ProgressPrinter:
         if spent_seconds - self._printed < _SILENCE_SECONDS:
             return
         running = [entry for entry in self._record.entries if entry.state == "running"]
-        clock = "/".join(map(result.format_duration, (spent_seconds, self._record.budget_seconds)))
+        clock = "/".join(map(format_duration, (spent_seconds, self._record.budget_seconds)))
         text = f"[{clock}] {pluralize(len(running), 'trial')} still running"
         if recordings := sum(read_plan(entry).images is not None for entry in running):
             text += f", {recordings} with crash images"

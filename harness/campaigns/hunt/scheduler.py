@@ -22,8 +22,9 @@ from msgspec.structs import replace
 from splitbrain.harness import store
 from splitbrain.harness.campaigns.hunt.planner import Planner
 from splitbrain.harness.campaigns.night import scheduler
+from splitbrain.harness.campaigns.night.context import TrialContext
 from splitbrain.harness.campaigns.night.demands import Demand
-from splitbrain.harness.campaigns.night.work import EntryJob, TrialContext
+from splitbrain.harness.campaigns.night.work import EntryJob
 from splitbrain.harness.store.night import EntryRecord, NightRecordWriter
 from splitbrain.harness.workers.cutoff import compute_overtime_seconds
 from splitbrain.harness.workers.local import LocalPool

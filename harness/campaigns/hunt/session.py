@@ -22,7 +22,7 @@ from splitbrain.harness.campaigns.hunt.scheduler import HuntScheduler
 from splitbrain.harness.campaigns.hunt.search import Search, collect_experience
 from splitbrain.harness.campaigns.hunt.space import TrialSpace
 from splitbrain.harness.campaigns.index import hunt as result
-from splitbrain.harness.campaigns.index.failures import FailureGroup
+from splitbrain.harness.campaigns.index.failures import FailureGroup, format_duration, pluralize
 from splitbrain.harness.campaigns.index.problems import list_problems
 from splitbrain.harness.campaigns.keeping.sightings import publish_sightings
 from splitbrain.harness.campaigns.night.creation import read_kept_failures
@@ -32,7 +32,6 @@ from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.execution.warmup import CheckerWarmUpProcess
 from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.options import stored
-from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.report.issue import write_issue
 from splitbrain.harness.report.issue_files import find_issue
 from splitbrain.harness.store.checklist import Mode
@@ -110,7 +109,7 @@ def run_hunt(
             on_wait=progress.end_silence,
             began=began,
         )
-        budget = result.format_duration(scheduler.compute_remaining_seconds())
+        budget = format_duration(scheduler.compute_remaining_seconds())
         print_line(f"Hunting for {budget} with --seed={hunt.seed}: {writer.folder}")
         for notice in format_fallback_notices([hunt.fallback]):
             print_line(notice)
@@ -140,7 +139,7 @@ def run_hunt(
                 index.update_or_print_error(root, sys.stdout)
                 indexed = time.monotonic()
         if not record.entries and (first := planner.choose_trial()):
-            needed = result.format_duration(math.ceil(planner.estimate_seconds(first.entry)))
+            needed = format_duration(math.ceil(planner.estimate_seconds(first.entry)))
             print_line(f"The first trial needs a budget of more than {needed}.")
 
 

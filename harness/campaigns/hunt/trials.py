@@ -4,18 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from splitbrain.harness.campaigns.hunt.draw import HIGH_LOAD_SECONDS as HIGH_LOAD_SECONDS
-from splitbrain.harness.campaigns.hunt.draw import TIME_LIMIT_SECONDS as TIME_LIMIT_SECONDS
-from splitbrain.harness.campaigns.hunt.draw import Settings as Settings
-from splitbrain.harness.campaigns.hunt.draw import draw_in_space
-from splitbrain.harness.campaigns.hunt.draw import pool_faults as pool_faults
+from splitbrain.harness.campaigns.hunt.draw import (
+    Settings,
+    draw_in_space,
+)
 from splitbrain.harness.campaigns.hunt.experience import TrialStatistics
 from splitbrain.harness.campaigns.hunt.images import ImageShare
 from splitbrain.harness.campaigns.hunt.places import PlaceSearch
 from splitbrain.harness.campaigns.hunt.planner import Planner
-from splitbrain.harness.campaigns.hunt.search import Goal as Goal
 from splitbrain.harness.campaigns.hunt.search import Search
-from splitbrain.harness.campaigns.hunt.search import collect_experience as collect_experience
 from splitbrain.harness.campaigns.hunt.space import TrialSpace
 from splitbrain.harness.campaigns.night.plan import Trial
 from splitbrain.harness.store.night import EntryRecord, NightRecord

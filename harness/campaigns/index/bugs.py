@@ -30,8 +30,7 @@ from numpy.typing import NDArray
 from splitbrain.harness.campaigns.index.digests import RunSummary
 from splitbrain.harness.campaigns.index.nights import NightRuns
 from splitbrain.harness.kept import proof
-from splitbrain.harness.store import FAILED as FAILED
-from splitbrain.harness.store import KEPT
+from splitbrain.harness.store import FAILED, KEPT
 
 IntArray: TypeAlias = NDArray[np.int64]
 

@@ -15,9 +15,10 @@ from pathlib import Path
 
 from splitbrain.harness import store
 from splitbrain.harness.campaigns.index import digests, figures, words
-from splitbrain.harness.campaigns.index.bugs import CHANCE, FAILED
+from splitbrain.harness.campaigns.index.bugs import CHANCE
 from splitbrain.harness.campaigns.index.digests import FIGURES, RunSummary
 from splitbrain.harness.campaigns.index.nights import StoreSnapshot
+from splitbrain.harness.store import FAILED
 from splitbrain.harness.store.fallback import format_fallback_notices
 from splitbrain.harness.store.redaction import hide_in_record
 from splitbrain.harness.store.secret_index import load_secrets

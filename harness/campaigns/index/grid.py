@@ -6,12 +6,11 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
-from splitbrain.harness.campaigns.index.bugs import FAILED
 from splitbrain.harness.campaigns.index.digests import RunSummary, format_distinguishing_options
 from splitbrain.harness.campaigns.index.nights import NightRuns
 from splitbrain.harness.faults.defaults import NIGHTLY
 from splitbrain.harness.judge.outcomes import WEIGHT
-from splitbrain.harness.store import Outcome
+from splitbrain.harness.store import FAILED, Outcome
 from splitbrain.harness.store.night import EntryRecord, NightRecord
 
 LOOKED_BACK = 10

@@ -21,13 +21,13 @@ from splitbrain.harness.campaigns.index.checklist_text import format_checklist
 from splitbrain.harness.campaigns.index.ended_waits import EndedWait, format_ended_waits, list_ended_waits
 from splitbrain.harness.campaigns.index.failures import (
     FailedStarts,
+    FailureGroup,
     LogFindingGroup,
     build_failure_groups,
     describe_run_without_verdict,
+    format_duration,
     group_log_findings,
 )
-from splitbrain.harness.campaigns.index.failures import FailureGroup as FailureGroup
-from splitbrain.harness.campaigns.index.failures import format_duration as format_duration
 from splitbrain.harness.campaigns.index.hunt_doubts import HuntDoubt, list_hunt_doubts
 from splitbrain.harness.campaigns.index.listing import build_hunt_failure, list_portability_findings
 from splitbrain.harness.campaigns.index.problems import list_problems
@@ -56,8 +56,8 @@ from splitbrain.harness.store.night import (
     PlaceCoverage,
     RunRecord,
     TrialRecord,
+    read_plan,
 )
-from splitbrain.harness.store.night import read_plan as read_plan
 from splitbrain.harness.store.signatures import choose_title
 
 _LATE_CHECKS = "Checks whose work was late, not lost (set `within`)"
@@ -252,11 +252,6 @@ class HuntSummary:
             if names and self.outcomes and heading not in hidden:
                 yield heading, "; ".join(names)
         yield from self.places.describe() if self.places else ()
-
-
-def format_names_grouped_by_reason(reasons: Mapping[str, str]) -> list[str]:
-    """Return "names (reason)" for each distinct reason in `reasons`, which maps names to reasons."""
-    return [f"{names} ({why})" for names, why in _group_names_by_reason(reasons)]
 
 
 def _group_names_by_reason(reasons: Mapping[str, str]) -> list[tuple[str, str]]:

@@ -12,7 +12,6 @@ from xml.etree import ElementTree
 from xml.etree.ElementTree import Element, SubElement
 
 from splitbrain.harness.campaigns.index import words
-from splitbrain.harness.campaigns.index.bugs import FAILED
 from splitbrain.harness.campaigns.index.digests import RunSummary
 from splitbrain.harness.campaigns.index.reasons import describe_reason
 from splitbrain.harness.campaigns.index.remarks import FINDING
@@ -20,7 +19,7 @@ from splitbrain.harness.campaigns.index.view import NightView
 from splitbrain.harness.judge.reasons import Reason
 from splitbrain.harness.records.failure_kinds import format_title
 from splitbrain.harness.report.formatting import Tone
-from splitbrain.harness.store import KEPT, StoreError, paths
+from splitbrain.harness.store import FAILED, KEPT, StoreError, paths
 from splitbrain.harness.store.fallback import format_fallback_notices
 from splitbrain.harness.terminal import make_lines_printable
 

@@ -32,8 +32,7 @@ from splitbrain.harness.records.world_traits import get_built_in_traits
 from splitbrain.harness.report.trust_advice import TRUST_ADVICE, advise_on_trust, may_need_trust_flag
 from splitbrain.harness.store import StoreError
 from splitbrain.harness.store import night as record
-from splitbrain.harness.store.commands import format_published_command
-from splitbrain.harness.store.commands import shorten_path as shorten_path
+from splitbrain.harness.store.commands import format_published_command, shorten_path
 from splitbrain.harness.store.fallback import format_fallback_notices
 from splitbrain.harness.store.kept_tally import KeptTally, tally_kept_failures
 from splitbrain.harness.store.night import SMALL, TEST, NightRecord, RunRecord
@@ -118,15 +117,6 @@ class NightView:
     def fallback_notices(self) -> list[str]:
         planned = (cause for one in self.records for cause in one.list_fallbacks())
         return format_fallback_notices([*planned, *(run.fallback for run in self.runs)])
-
-    def list_failure_groups(self, system: str, symptom: str) -> list[FailureGroup]:
-        """Return all groups with this cause. They differ by their workloads, or by their images' signs."""
-        problems = (problem for summary in self.hunts for problem in summary.failures)
-        groups = (
-            group for problem in problems for group in (problem, *problem.variants) if group.name == symptom
-        )
-        own = {run.run for run in self.runs if run.system == system}
-        return [group for group in groups if group.example_run_directory in own]
 
     @property
     def runs(self) -> Sequence[RunSummary]:

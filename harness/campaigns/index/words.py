@@ -16,14 +16,15 @@ from splitbrain.harness.campaigns.index.nights import NightRuns, UncheckedRun
 from splitbrain.harness.campaigns.index.reasons import NOT_ENDED as NOT_ENDED
 from splitbrain.harness.campaigns.index.reasons import format_reason_headline
 from splitbrain.harness.campaigns.index.seed_counts import describe_seed_counts
-from splitbrain.harness.campaigns.index.view import NightView, shorten_path
+from splitbrain.harness.campaigns.index.view import NightView
 from splitbrain.harness.judge.reasons import Reason
 from splitbrain.harness.records.failure_kinds import format_title
 from splitbrain.harness.records.world_traits import get_built_in_traits
 from splitbrain.harness.report.formatting import KNOWN_FAILURE, OUTCOME_NAMES, Tone
 from splitbrain.harness.report.formatting import TONES as TONES
 from splitbrain.harness.report.formatting import pluralize as pluralize
-from splitbrain.harness.store import KEPT, Outcome
+from splitbrain.harness.store import KEPT
+from splitbrain.harness.store.commands import shorten_path
 from splitbrain.harness.store.night import OUT_OF_TIME, NightRecord, State
 from splitbrain.harness.store.signatures import choose_title
 
@@ -342,11 +343,6 @@ def format_date_and_time(stamp: str) -> str:
 
 def format_day(stamp: str) -> str:
     return f"{stamp[:4]}-{stamp[4:6]}-{stamp[6:8]}"
-
-
-def get_outcome_symbol(outcome: Outcome) -> str:
-    """Return "✓", "✗" or "?" for the outcome, so that it can be recognized without colour."""
-    return SYMBOLS[TONES[outcome]]
 
 
 def format_cell_note(cell: OutcomeCell) -> str:

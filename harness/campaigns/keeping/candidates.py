@@ -21,9 +21,9 @@ from splitbrain.harness.campaigns.shrinking.script_extraction import extract_scr
 from splitbrain.harness.campaigns.shrinking.subsets import RerunBuilder, ScriptBuilder, SimulationBuilder
 from splitbrain.harness.execution.pool import Labels
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
+from splitbrain.harness.faults.operations import is_fault_start, parse_fault_name
 from splitbrain.harness.faults.plan import FaultPlan
 from splitbrain.harness.faults.plan_text import format_plan
-from splitbrain.harness.faults.timeline import is_fault_start, parse_fault_name
 from splitbrain.harness.history import History
 from splitbrain.harness.kept.needs import label_planned_fault, label_step, may_match
 from splitbrain.harness.records.options import Roles

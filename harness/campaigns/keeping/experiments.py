@@ -14,10 +14,11 @@ from splitbrain.harness.campaigns.shrinking.candidates import select_fault_steps
 from splitbrain.harness.campaigns.shrinking.script_runs import ScriptExperiment as ScriptExperiment
 from splitbrain.harness.crash_images.image import is_image_file
 from splitbrain.harness.faults.kinds import get_fault_kind
+from splitbrain.harness.faults.operations import is_fault_start
 from splitbrain.harness.faults.plan import NemesisError
-from splitbrain.harness.faults.timeline import is_fault_start
-from splitbrain.harness.kept.entries import Needs, list_project_directories
+from splitbrain.harness.kept.entries import list_project_directories
 from splitbrain.harness.kept.needs import label_step, may_match
+from splitbrain.harness.records.standings import Needs
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.scenarios.fault_script import ELECTION, ScriptStep
 

@@ -16,7 +16,8 @@ from splitbrain.harness.campaigns.shrinking.repeat_records import RepeatedFailur
 from splitbrain.harness.execution.pool import Labels, Observation
 from splitbrain.harness.faults.kinds import FaultRecord, get_fault_kind
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
-from splitbrain.harness.faults.timeline import SCRIPT, list_injected_faults
+from splitbrain.harness.faults.operations import SCRIPT
+from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import BrokenHistory, History
 from splitbrain.harness.kept.entries import KeptFailure, Route
 from splitbrain.harness.kept.extent import Loss, measure_extent

@@ -24,7 +24,7 @@ from splitbrain.harness import assembly
 from splitbrain.harness.campaigns.night.staleness import Project
 from splitbrain.harness.campaigns.night.trial import find_image_statistics
 from splitbrain.harness.execution.supervisors import ImageOrigin
-from splitbrain.harness.faults.timeline import SCRIPT
+from splitbrain.harness.faults.operations import SCRIPT
 from splitbrain.harness.history import History
 from splitbrain.harness.kept import needs
 from splitbrain.harness.kept.entries import (

@@ -69,7 +69,8 @@ class Project:
 
     def _read(self, system: str) -> Description | None:
         if is_system_file(system) and system not in self._descriptions:
-            from splitbrain.harness.systems.described.file import InvalidSystemFile, read_description
+            from splitbrain.harness.systems.described.file import read_description
+            from splitbrain.harness.systems.described.reading import InvalidSystemFile
 
             try:
                 self._descriptions[system] = read_description(system)

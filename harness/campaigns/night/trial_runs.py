@@ -33,6 +33,7 @@ from splitbrain.harness.history import History
 from splitbrain.harness.judge.advisory import demote_failures
 from splitbrain.harness.judge.cells import accept_missing_failover
 from splitbrain.harness.judge.losses import count_losses, is_far_larger
+from splitbrain.harness.records.failure_kinds import NOT_SET_UP
 from splitbrain.harness.records.options import Roles
 from splitbrain.harness.records.run import FailureRecord
 from splitbrain.harness.records.system_files import is_system_file
@@ -42,11 +43,7 @@ from splitbrain.harness.secrecy.process import hide_recent_secrets
 from splitbrain.harness.store import Results, TestRecord, calls
 from splitbrain.harness.store.coverage import collect_passing_findings
 from splitbrain.harness.store.night import RunRecord, read_plan
-from splitbrain.harness.store.signatures import (
-    NOT_SET_UP,
-    list_keys,
-    list_workload_symptoms,
-)
+from splitbrain.harness.store.signatures import list_keys, list_workload_symptoms
 from splitbrain.harness.systems.waiting import forward_waiting
 from splitbrain.harness.test import Test
 from splitbrain.harness.workers import cutoff

@@ -22,12 +22,14 @@ import msgspec
 
 from splitbrain.harness import assembly, limits, registry, store
 from splitbrain.harness.campaigns.night import plan, reruns, transfer
-from splitbrain.harness.campaigns.night.context import TrialContext as TrialContext
+from splitbrain.harness.campaigns.night.context import TrialContext
 from splitbrain.harness.campaigns.night.gate import Gate
 from splitbrain.harness.campaigns.night.runs import EntryRuns, RunRequest
-from splitbrain.harness.campaigns.night.sweeps import SHRINK_SECONDS as SHRINK_SECONDS
-from splitbrain.harness.campaigns.night.sweeps import has_seeds_left, run_simulated_entry, take_turn
-from splitbrain.harness.campaigns.night.trial_runs import STARTS_MAX as STARTS_MAX
+from splitbrain.harness.campaigns.night.sweeps import (
+    has_seeds_left,
+    run_simulated_entry,
+    take_turn,
+)
 from splitbrain.harness.campaigns.night.trial_runs import TrialRuns
 from splitbrain.harness.execution import (
     MissingDependency,

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from splitbrain.harness.faults.file_calls import ANY_FILE
 from splitbrain.harness.faults.kinds import KILL, SYSCALL, FaultId
 from splitbrain.harness.faults.kinds.traps import GoroutineRecord, TrapRecord
-from splitbrain.harness.faults.timeline import is_fault_start, parse_fault_name
+from splitbrain.harness.faults.operations import is_fault_start, parse_fault_name
 from splitbrain.harness.records.spec import generate_node_names
 from splitbrain.harness.scenarios.fault_script import (
     FaultScript,

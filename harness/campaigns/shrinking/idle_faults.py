@@ -13,8 +13,9 @@ from msgspec.structs import replace
 
 from splitbrain.harness.campaigns.shrinking.candidates import copy_with_steps, get_script, select_fault_steps
 from splitbrain.harness.campaigns.shrinking.script_injection import list_required_faults
+from splitbrain.harness.faults.operations import is_fault_start
 from splitbrain.harness.faults.replayed import list_missed_faults, name_fault
-from splitbrain.harness.faults.timeline import is_fault_start, list_injected_faults
+from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import History
 from splitbrain.harness.kept.needs import get_earliest_effect_seconds
 from splitbrain.harness.scenarios.fault_script import LOG, ScriptStep

@@ -15,7 +15,7 @@ import msgspec
 from msgspec.structs import replace
 
 from splitbrain.harness import report, store
-from splitbrain.harness.faults.timeline import is_fault_start, parse_fault_name
+from splitbrain.harness.faults.operations import is_fault_start, parse_fault_name
 from splitbrain.harness.scenarios.scenario import Scenario, suggest_trust_flag
 from splitbrain.harness.store import night, paths, repeats
 from splitbrain.harness.store.repeats import FaultSet, Repeats

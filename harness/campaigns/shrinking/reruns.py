@@ -14,7 +14,7 @@ from random import Random
 from msgspec.structs import replace
 
 from splitbrain.harness.campaigns.shrinking import candidates
-from splitbrain.harness.faults.timeline import is_fault_start
+from splitbrain.harness.faults.operations import is_fault_start
 from splitbrain.harness.records.run import FailureRecord
 from splitbrain.harness.scenarios.fault_script import RecordedStep, ScriptStep, round_seconds
 from splitbrain.harness.scenarios.scenario import Scenario

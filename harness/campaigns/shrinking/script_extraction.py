@@ -9,24 +9,23 @@ from msgspec.structs import replace
 
 from splitbrain.harness import portable
 from splitbrain.harness.faults.kinds import FaultId, FaultRecord, decode_record
-from splitbrain.harness.faults.operations import FaultOperation, list_fault_operations
+from splitbrain.harness.faults.operations import (
+    AWAIT_MOMENT,
+    FaultOperation,
+    is_fault_start,
+    list_fault_operations,
+)
 from splitbrain.harness.faults.plan import FaultPlan
 from splitbrain.harness.faults.plan_text import list_own_kinds, measure_time_limit, parse_plan
-from splitbrain.harness.faults.timeline import (
-    AWAIT_MOMENT,
-    LEADER_TARGETS,
-    find_last_heal_time_ns,
-    is_fault_start,
-    list_injected_faults,
-)
+from splitbrain.harness.faults.timeline import LEADER_TARGETS, find_last_heal_time_ns, list_injected_faults
 from splitbrain.harness.history import History
+from splitbrain.harness.records.failure_kinds import ALLOWED_SUFFIX
 from splitbrain.harness.records.spec import PLACEMENT_FIELDS
 from splitbrain.harness.report.findings import locate_failures
 from splitbrain.harness.scenarios.fault_script import FaultScript, RecordedStep, ScriptStep, round_seconds
 from splitbrain.harness.scenarios.scenario import BrokenScenario, Scenario
 from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.store.failures import build_failure, list_problem_failures
-from splitbrain.harness.store.signatures import ALLOWED_SUFFIX
 from splitbrain.harness.store.signatures import list_symptom_keys as list_symptom_keys
 from splitbrain.harness.store.upgrade.failure_names import list_matching_keys
 from splitbrain.nemesis.moments import ELECTION, LOG, parse_moment_option

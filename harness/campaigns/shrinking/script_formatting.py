@@ -20,7 +20,7 @@ from splitbrain.harness.faults.kinds import (
     decode_record,
     get_fault_kind,
 )
-from splitbrain.harness.faults.timeline import is_fault_start, parse_fault_name
+from splitbrain.harness.faults.operations import is_fault_start, parse_fault_name
 from splitbrain.harness.records.failure_kinds import format_title
 from splitbrain.harness.scenarios.fault_script import (
     ELECTION,

@@ -13,9 +13,9 @@ import msgspec
 from splitbrain.harness.assembly import build_test
 from splitbrain.harness.campaigns.shrinking.candidates import get_script
 from splitbrain.harness.faults.kinds import FaultId
+from splitbrain.harness.faults.operations import AWAIT_MOMENT, CHECK_OFFSETS, is_fault_start, parse_fault_name
 from splitbrain.harness.faults.plan import Place, PlannedFault, Trigger
 from splitbrain.harness.faults.replayed import name_fault, require_fault
-from splitbrain.harness.faults.timeline import AWAIT_MOMENT, CHECK_OFFSETS, is_fault_start, parse_fault_name
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Step, nanoseconds
 from splitbrain.harness.generator.core import fill_in_process_and_time
 from splitbrain.harness.history import NEMESIS, Op

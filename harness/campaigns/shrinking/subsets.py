@@ -18,7 +18,7 @@ from splitbrain.harness.campaigns.shrinking.narrowing import (
     rank_suspects,
 )
 from splitbrain.harness.faults.kinds.traps import TrapRecord
-from splitbrain.harness.faults.timeline import is_fault_start
+from splitbrain.harness.faults.operations import is_fault_start
 from splitbrain.harness.records.run import FailureRecord
 from splitbrain.harness.scenarios.fault_script import RecordedStep, ScriptStep, round_seconds
 from splitbrain.harness.scenarios.scenario import Fault, Scenario

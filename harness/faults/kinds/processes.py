@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from dataclasses import replace
 
 import msgspec
@@ -63,18 +62,6 @@ class PowerRecord(FaultRecord, frozen=True, kw_only=True):
 
     def describe_step(self) -> str:
         return f"cut the power of {', '.join(self.aimed_nodes) or 'no node'}"
-
-
-def describe_unwritten_power_cuts(records: Iterable[FaultRecord]) -> str | None:
-    """Return a note if these faults have power cuts, and none of them could have lost a write."""
-    cuts = [record for record in records if isinstance(record, PowerRecord)]
-    if not cuts or not all(cut.has_only_unwritten_disks for cut in cuts):
-        return None
-    nodes = sorted({node for cut in cuts for node in cut.aimed_nodes})
-    return (
-        f"Nothing was ever written to the disk of {', '.join(nodes)}, so a power cut took only connections. "
-        "Files belong in `{data}` (in an adapter: `cluster.get_home_directory(node)/data`)."
-    )
 
 
 class PauseRecord(FaultRecord, frozen=True, kw_only=True):

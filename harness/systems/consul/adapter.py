@@ -24,6 +24,7 @@ from splitbrain.harness.systems.consul.search import SEARCH_SPACE
 from splitbrain.harness.systems.consul_api import promises as consul_promises
 from splitbrain.harness.systems.consul_api.availability import build_availability_promise
 from splitbrain.harness.systems.consul_api.client import ConsulKV
+from splitbrain.harness.systems.consul_api.features import HTTP_PORT
 from splitbrain.harness.systems.consul_api.timing import (
     PROBE_INTERVAL,
     SLACK,
@@ -31,7 +32,7 @@ from splitbrain.harness.systems.consul_api.timing import (
     compute_pool_bounds,
     compute_wan_bounds,
 )
-from splitbrain.harness.systems.proconsul.adapter import HTTP_PORT, Proconsul
+from splitbrain.harness.systems.proconsul.adapter import Proconsul
 from splitbrain.harness.systems.support.http import request_once
 from splitbrain.harness.systems.support.majorities import has_known_timing
 from splitbrain.harness.systems.support.settings import find_setting_value_error, read_program_version

@@ -13,6 +13,7 @@ from typing import Any, Literal
 import msgspec
 
 from splitbrain.harness import limits
+from splitbrain.harness.systems.described.action_reader import read_shared_rules
 from splitbrain.harness.systems.described.commands import COMMAND_PLACEHOLDERS
 from splitbrain.harness.systems.described.reading import Count, Names, Reader, Text
 from splitbrain.harness.systems.described.service import (
@@ -28,7 +29,7 @@ from splitbrain.harness.systems.described.templates import (
     format_value,
     list_placeholders,
 )
-from splitbrain.harness.systems.described.traffic import TrafficKeys, read_shared_rules
+from splitbrain.harness.systems.described.traffic import TrafficKeys
 from splitbrain.harness.worlds.services import ALL_SERVICES
 
 _SOURCES = ("compose", "manifests")

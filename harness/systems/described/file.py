@@ -11,27 +11,23 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness import limits
-from splitbrain.harness.systems.described.actions import Meaning as Meaning
-from splitbrain.harness.systems.described.actions import Request as Request
-from splitbrain.harness.systems.described.actions import Rule as Rule
 from splitbrain.harness.systems.described.administration import AdministrationKeys, read_administration
-from splitbrain.harness.systems.described.commands import COMMAND_PLACEHOLDERS as COMMAND_PLACEHOLDERS
 from splitbrain.harness.systems.described.deployment import (
     DeploymentKeys,
     list_deployment_options,
     read_deployment,
 )
-from splitbrain.harness.systems.described.description import Description as Description
+from splitbrain.harness.systems.described.description import Description
 from splitbrain.harness.systems.described.description import HuntTable as HuntTable
 from splitbrain.harness.systems.described.guarantees import GuaranteeKeys, read_guarantees
 from splitbrain.harness.systems.described.load_rate import RateKeys, list_rate_options
 from splitbrain.harness.systems.described.preset import expand_presets
-from splitbrain.harness.systems.described.reading import InvalidSystemFile as InvalidSystemFile
-from splitbrain.harness.systems.described.reading import Reader
-from splitbrain.harness.systems.described.templates import PLACEHOLDER as PLACEHOLDER
-from splitbrain.harness.systems.described.templates import format_value as format_value
-from splitbrain.harness.systems.described.traffic import ARGUMENTS as ARGUMENTS
-from splitbrain.harness.systems.described.traffic import TrafficKeys, list_traffic_options, read_traffic
+from splitbrain.harness.systems.described.reading import InvalidSystemFile, Reader
+from splitbrain.harness.systems.described.traffic import (
+    TrafficKeys,
+    list_traffic_options,
+    read_traffic,
+)
 from splitbrain.harness.systems.described.unused import warn_of_idle_keys
 from splitbrain.harness.systems.search import find_must_survive_error
 from splitbrain.harness.text_files import InvalidToml, UnsupportedEncoding, parse_toml, read_text

@@ -25,14 +25,16 @@ from splitbrain.harness.systems.clients import ErrorCode, Refused
 from splitbrain.harness.systems.described import doubts, pages, truncation
 from splitbrain.harness.systems.described.actions import Action, Call, Command, Request
 from splitbrain.harness.systems.described.description import Description
-from splitbrain.harness.systems.described.performer import Performer, Values
-from splitbrain.harness.systems.described.performer import find_named_node as find_named_node
-from splitbrain.harness.systems.described.performer import list_hosts as list_hosts
-from splitbrain.harness.systems.described.responses import HEADER, MISSING, Reply, follow_path, split_path
-from splitbrain.harness.systems.described.responses import UnexpectedResponse as UnexpectedResponse
-from splitbrain.harness.systems.described.responses import format_json as format_json
-from splitbrain.harness.systems.described.responses import split_rows as split_rows
-from splitbrain.harness.systems.described.templates import fill_placeholders as fill_placeholders
+from splitbrain.harness.systems.described.performer import Performer, Values, find_named_node, list_hosts
+from splitbrain.harness.systems.described.responses import (
+    HEADER,
+    MISSING,
+    Reply,
+    UnexpectedResponse,
+    follow_path,
+    split_path,
+    split_rows,
+)
 from splitbrain.harness.systems.described.traffic import ARGUMENTS
 from splitbrain.harness.systems.support.queries import use_client
 from splitbrain.harness.systems.support.responses import note_server

@@ -21,8 +21,8 @@ from splitbrain.harness.systems import Options, System, format_log_tail
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.described.base import DescribedPart
 from splitbrain.harness.systems.described.credentials import Credentials
-from splitbrain.harness.systems.described.http import UnexpectedResponse, format_json
 from splitbrain.harness.systems.described.objects import ObjectTrial
+from splitbrain.harness.systems.described.responses import UnexpectedResponse, format_json
 from splitbrain.harness.systems.readiness import is_running_or_restarting
 from splitbrain.harness.systems.support import client_program
 from splitbrain.harness.systems.support.keys import list_scanned_values

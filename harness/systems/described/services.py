@@ -14,7 +14,6 @@ from splitbrain.harness.systems.described.description import Description
 from splitbrain.harness.systems.described.launcher import Launcher
 from splitbrain.harness.systems.described.preset import describe_missing_program
 from splitbrain.harness.systems.described.replica import Replica
-from splitbrain.harness.systems.described.roles import assign_roles as assign_roles
 from splitbrain.harness.systems.unsettled import Unsettled
 from splitbrain.harness.worlds import Cluster
 

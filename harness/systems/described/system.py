@@ -11,10 +11,8 @@ from splitbrain.harness.systems.described.actions import Request
 from splitbrain.harness.systems.described.base import DescribedPart
 from splitbrain.harness.systems.described.clients import WithClients
 from splitbrain.harness.systems.described.declarations import WithGuarantees
-from splitbrain.harness.systems.described.file import (
-    Description,
-    read_description,
-)
+from splitbrain.harness.systems.described.description import Description
+from splitbrain.harness.systems.described.file import read_description
 from splitbrain.harness.systems.described.leader import WithLeader
 from splitbrain.harness.systems.described.members import WithMembership
 from splitbrain.harness.systems.described.performer import list_hosts

@@ -11,8 +11,12 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness.systems.described.action_reader import OK_STATUSES, Role, SharedRules, read_actions
-from splitbrain.harness.systems.described.action_reader import read_shared_rules as read_shared_rules
+from splitbrain.harness.systems.described.action_reader import (
+    OK_STATUSES,
+    Role,
+    SharedRules,
+    read_actions,
+)
 from splitbrain.harness.systems.described.actions import Action
 from splitbrain.harness.systems.described.commands import COMMAND_PLACEHOLDERS, split_command
 from splitbrain.harness.systems.described.invariant import Invariant, read_invariant

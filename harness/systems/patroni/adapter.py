@@ -25,6 +25,7 @@ from splitbrain.harness.systems.patroni.settings import TTL, list_database_nodes
 from splitbrain.harness.systems.postgres import adapter as postgres
 from splitbrain.harness.systems.postgres import login as postgres_login
 from splitbrain.harness.systems.postgres import settings as postgres_settings
+from splitbrain.harness.systems.postgres.settings import SETTINGS
 from splitbrain.harness.systems.support.http import HttpClient
 from splitbrain.harness.systems.support.queries import query_nodes, use_client
 from splitbrain.harness.systems.support.settings import CONVERGENCE_SECONDS
@@ -62,7 +63,7 @@ class Patroni(postgres.Postgres):
     # etcd's two formats, and PostgreSQL's
     log_patterns = LogPatterns(sidecars=(r'^\{"level"', r"^\S+ \S+ [A-Z] \| |^raft\d", r"\[\d+\] [A-Z]+:  "))
     ports = (postgres_login.PORT, PORT)
-    choices: Mapping[str, Sequence[str]] = {**postgres.SETTINGS, **patroni_settings.CHOICES}
+    choices: Mapping[str, Sequence[str]] = {**SETTINGS, **patroni_settings.CHOICES}
     operations = ("switchover", "restart", "reinitialize", "reload", "checkpoint", "vacuum")
     search_space = patroni_settings.SEARCH_SPACE
 

@@ -29,9 +29,7 @@ from splitbrain.harness.systems.leadership import Leadership
 from splitbrain.harness.systems.postgres import login as postgres_login
 from splitbrain.harness.systems.postgres import search as postgres_search
 from splitbrain.harness.systems.postgres import settings as postgres_settings
-from splitbrain.harness.systems.postgres.settings import SCHEMA as SCHEMA
-from splitbrain.harness.systems.postgres.settings import SETTINGS as SETTINGS
-from splitbrain.harness.systems.postgres.settings import get_setting
+from splitbrain.harness.systems.postgres.settings import SCHEMA, SETTINGS, get_setting
 from splitbrain.harness.systems.support.queries import use_client
 from splitbrain.harness.systems.support.settings import (
     CONVERGENCE_SECONDS,

@@ -22,7 +22,7 @@ from splitbrain.harness.records.log_patterns import LogPatterns
 from splitbrain.harness.systems import MembershipBounds, Options, Promise, System, await_nodes
 from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
 from splitbrain.harness.systems.consul_api import promises as consul_promises
-from splitbrain.harness.systems.consul_api import timing as timing
+from splitbrain.harness.systems.consul_api import timing
 from splitbrain.harness.systems.consul_api.availability import build_availability_promise
 from splitbrain.harness.systems.consul_api.client import (
     DATACENTERS_MAX,
@@ -34,6 +34,7 @@ from splitbrain.harness.systems.consul_api.features import (
     FEATURE_OF_OPERATION,
     FEATURE_SETS,
     FEATURES,
+    HTTP_PORT,
     RECOVERY_TOKEN,
     add_features,
     build_feature_config,
@@ -42,7 +43,6 @@ from splitbrain.harness.systems.consul_api.features import (
     get_config_style,
     get_features,
 )
-from splitbrain.harness.systems.consul_api.features import HTTP_PORT as HTTP_PORT
 from splitbrain.harness.systems.consul_api.files import AgentFiles
 from splitbrain.harness.systems.consul_api.fixtures import add_fixtures
 from splitbrain.harness.systems.consul_api.http import call_agent, open_agent_client

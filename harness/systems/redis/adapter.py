@@ -362,12 +362,6 @@ def _build_log_repair(command: Sequence[str]) -> str:
     )
 
 
-async def run_redis_cli(cluster: Cluster, node: str, what: str) -> str:
-    """Run `redis-cli WHAT` on the node, and return its output; "" if there is none within a second."""
-    result = await cluster.run(node, ["timeout", "1", "sh", "-c", f"redis-cli {what}"])
-    return result.stdout.decode()
-
-
 def get_required_replica_acks(options: Options) -> int:
     """Return how many replicas must confirm each write."""
     return int((options.extra or {}).get("wait", "0"))

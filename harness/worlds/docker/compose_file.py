@@ -29,7 +29,6 @@ from splitbrain.harness.worlds.docker.isolation import Isolation
 from splitbrain.harness.worlds.node.assertion_files import build_sdk_environment
 from splitbrain.harness.worlds.services import ALL_SERVICES, name_replicas
 
-ASSERTIONS_FILE = "sdk.jsonl"
 _ASSERTIONS_MOUNT = "/splitbrain-assertions"
 
 

@@ -35,9 +35,11 @@ from typing import Any
 
 from splitbrain.harness.worlds.links.call_log import CallLog, encode_call
 from splitbrain.harness.worlds.links.error_responses import EditedConnection, ErrorResponder
-from splitbrain.harness.worlds.links.frames import IP_OFFSET, build_reset, subtract_sequences
-from splitbrain.harness.worlds.links.frames import RECEIVER as RECEIVER
-from splitbrain.harness.worlds.links.frames import SENDER as SENDER
+from splitbrain.harness.worlds.links.frames import (
+    IP_OFFSET,
+    build_reset,
+    subtract_sequences,
+)
 from splitbrain.harness.worlds.links.held_packets import (
     ACK,
     FIN,

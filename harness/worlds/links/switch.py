@@ -42,7 +42,8 @@ from typing import Any, NamedTuple, NoReturn
 
 from splitbrain.harness.faults.shape import PROTOCOLS, Shape
 from splitbrain.harness.worlds import linux
-from splitbrain.harness.worlds.links.call_watcher import RECEIVER, SENDER, CallWatcher
+from splitbrain.harness.worlds.links.call_watcher import CallWatcher
+from splitbrain.harness.worlds.links.frames import RECEIVER, SENDER
 from splitbrain.harness.worlds.links.held_packets import HeldPacketQueues
 from splitbrain.harness.worlds.links.packet_fate import LinkModel, flip_bit
 

@@ -58,8 +58,7 @@ from splitbrain.harness.worlds.capabilities import (
 from splitbrain.harness.worlds.disk.change_trap import ChangePattern
 from splitbrain.harness.worlds.links.reset import RESET_CAPABILITIES
 from splitbrain.harness.worlds.netns import temporary
-from splitbrain.harness.worlds.netns.addresses import NETWORK as NETWORK
-from splitbrain.harness.worlds.netns.addresses import AddressBook
+from splitbrain.harness.worlds.netns.addresses import NETWORK, AddressBook
 from splitbrain.harness.worlds.netns.hub_server import ForkedHub, HubServer
 from splitbrain.harness.worlds.netns.published import PublishedDirectory
 from splitbrain.harness.worlds.node.plug import SILENT_KILL_STEPS

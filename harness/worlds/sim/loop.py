@@ -53,7 +53,6 @@ from splitbrain.harness.worlds.sim.process import (
     make_harness_context,
 )
 from splitbrain.harness.worlds.sim.process import NotSimulated as NotSimulated
-from splitbrain.harness.worlds.sim.process import ProcessExited as ProcessExited
 
 _Result = TypeVar("_Result")
 

@@ -29,7 +29,7 @@ from splitbrain.impl.raft.core import Raft
 from splitbrain.impl.raft.errors import ProposalRefused
 from splitbrain.impl.raft.messages import Configuration, Entry, Message, Server, ServerId, Snapshot
 from splitbrain.impl.raft.types import NEVER_NS, Effects, Role
-from splitbrain.impl.simulation.raft.cores import Disk
+from splitbrain.impl.simulation.raft.disk import Disk
 from splitbrain.impl.simulation.raft.invariants import PropertyViolated, RaftInvariants
 from splitbrain.impl.simulation.raft.settings import Faults, Moment, RecordKind, SimulationParameters
 

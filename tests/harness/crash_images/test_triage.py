@@ -141,7 +141,9 @@ def test_the_other_new_symptoms_of_an_image_follow_the_confirmed_one():
 def test_a_sign_has_no_secret(tmp_path):
     (tmp_path / "nodes/n1").mkdir(parents=True)
     (tmp_path / "nodes/n1/log").write_text("WARN rejoin failed password=correct-horse\n")
-    (sign,) = read_logged_signs(SimpleNamespace(system=None, nodes=["n1"]), tmp_path)
+    (sign,) = read_logged_signs(
+        SimpleNamespace(system=SimpleNamespace(log_patterns=None), nodes=["n1"]), tmp_path
+    )
     assert "rejoin failed" in sign and "horse" not in sign
 
 

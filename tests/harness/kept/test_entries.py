@@ -2,7 +2,7 @@ import pytest
 
 from splitbrain.harness.campaigns.night.gate import read_kept_records
 from splitbrain.harness.kept.entries import InvalidEntry, find_directory, load_entries, read_entry
-from splitbrain.harness.kept.matching import match_entries
+from splitbrain.harness.kept.matching import match_run
 
 FORMAT_1 = """\
 format = 1
@@ -71,7 +71,7 @@ def test_the_directory_is_found_within_the_project_or_beside_the_system_file(tmp
 
 def test_a_route_that_only_adds_faults_to_another_does_not_make_them_known(tmp_path):
     entry = read_entry(write(tmp_path, FORMAT_1.replace('"pause"', '"partition"')))
-    match = match_entries([entry], "lost-write", {"kill@db", "partition"})
+    match = match_run([entry], {"lost-write": {"kill@db", "partition"}}, {})["lost-write"]
     assert (match.standing, match.unexplained) == ("open", {"kill@db"})
 
 

@@ -3,13 +3,17 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.history import NEMESIS, History, Op
-from splitbrain.harness.kept.entries import parse_entry
-from splitbrain.harness.kept.matching import match_failure
+from splitbrain.harness.kept.entries import parse_entry, select_entries
+from splitbrain.harness.kept.matching import match_run
 from splitbrain.harness.kept.needs import label_step, list_labels_before
 from splitbrain.harness.kept.proof import compute_lower_bound, count_required_runs
 from splitbrain.harness.records.options import Roles
 
 APPLICATION = Roles(services={"db": ("db",), "worker": ("worker-1", "worker-2")}, has_majority=False)
+
+
+def match_failure(entries, system, key, labels):
+    return match_run(select_entries(entries, system), {key: labels}, {})[key]
 
 
 @pytest.mark.parametrize(

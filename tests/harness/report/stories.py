@@ -9,8 +9,18 @@ import msgspec
 
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.harness.history import COMPARE, History
-from splitbrain.harness.report.explanation import explain_run
+from splitbrain.harness.report import run_files, run_logs
+from splitbrain.harness.report.explanation import build_explanations, list_findings
 from splitbrain.harness.run.checking import check_history_and_decide_outcome
+from splitbrain.harness.terminal import make_printable
+
+
+def explain_run(directory: Path) -> list[str]:
+    """Return the sentences of the run's explanations."""
+    run = run_files.load(directory)
+    findings = list_findings(run)
+    logs = run_logs.read_logs(run, findings[-1].at) if findings else []
+    return [make_printable(line) for one in build_explanations(run, findings, logs) for line in one.sentences]
 
 
 class Story:

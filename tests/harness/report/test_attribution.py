@@ -17,6 +17,7 @@ from splitbrain.checkers.replicas import Replicas
 from splitbrain.checkers.set_full import SetFull
 from splitbrain.harness import report
 from splitbrain.harness.history import History
+from splitbrain.harness.registry import create_system
 from splitbrain.harness.report import run_files, series
 from splitbrain.harness.report.divergence import relabel_reads_of_diverged_replicas
 from splitbrain.harness.report.explanation import Explanation, build_explanations, list_findings
@@ -35,7 +36,9 @@ def story(synthetic: Any, tmp_path: Path) -> Story:
 
 def explain_with_logs(story: Story, system: str, **lines: dict[float, str]) -> Explanation:
     run = run_files.load(story.directory)
-    run = replace(run, test=msgspec.structs.replace(run.test, system=system))
+    adapter = create_system(system)
+    leadership = adapter.leadership.to_record(adapter.log_patterns)
+    run = replace(run, test=msgspec.structs.replace(run.test, system=system, leadership=leadership))
     logs = [Log(node, "", 0, [*log.values()], [], [*log], 0, 0) for node, log in lines.items()]
     return build_explanations(run, list_findings(run), logs)[0]
 

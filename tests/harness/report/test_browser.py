@@ -13,9 +13,9 @@ from selenium.webdriver.support.wait import WebDriverWait
 
 import splitbrain.harness.report
 from splitbrain.harness.cli import main
-from splitbrain.harness.report import screenshot
 from splitbrain.harness.store import calls, protocol_trace
 from splitbrain.harness.verdict import Evidence
+from tests.support import screenshot
 from tests.support.lessons import COMMANDS
 from tests.support.pages import CONTRAST
 from tests.support.synthetic_runs import requests

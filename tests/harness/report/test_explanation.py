@@ -14,14 +14,14 @@ from splitbrain.checkers.set_full import SetFull
 from splitbrain.harness import report
 from splitbrain.harness.history import History
 from splitbrain.harness.report import explanation, formatting, run_files, run_logs
-from splitbrain.harness.report.explanation import build_explanations, explain_run, list_findings
+from splitbrain.harness.report.explanation import build_explanations, list_findings
 from splitbrain.harness.report.fault_spans import list_fault_spans
 from splitbrain.harness.report.outages import name_fault
 from splitbrain.harness.report.shades import LabelledFault, lay_out_fault_bands
 from splitbrain.harness.store import ProblemRecord, protocol_trace
 from splitbrain.harness.store.anomalies import relabel_stale_compare_and_set
 from splitbrain.harness.suite.run import explain_failure
-from tests.harness.report.stories import Story
+from tests.harness.report.stories import Story, explain_run
 
 ISOLATE_N2 = [["n2", "n1"], ["n1", "n2"], ["n2", "n3"], ["n3", "n2"]]
 

@@ -5,8 +5,8 @@ from selenium.webdriver.support.wait import WebDriverWait
 
 from splitbrain.harness import report
 from splitbrain.harness.cli import main
-from splitbrain.harness.report import screenshot
 from tests.harness.report.stories import Story
+from tests.support import screenshot
 from tests.support.pages import CONTRAST
 
 pytestmark = pytest.mark.skipif(

@@ -7,10 +7,9 @@ from splitbrain.checkers.replicas import Replicas
 from splitbrain.checkers.set_full import SetFull
 from splitbrain.harness import report
 from splitbrain.harness.history import History
-from splitbrain.harness.report.explanation import explain_run
 from splitbrain.harness.run.checking import check_history_and_decide_outcome
 from splitbrain.harness.store import ProblemRecord, protocol_trace
-from tests.harness.report.stories import Story
+from tests.harness.report.stories import Story, explain_run
 
 
 @pytest.fixture

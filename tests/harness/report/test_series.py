@@ -92,7 +92,7 @@ def test_an_opinion_lasts_until_the_next_sample_that_differs() -> None:
         *sample(1, 1, {"n2": "alive"}), *sample(2, 1, {"n2": "alive"}), *sample(3, 1, {"n2": "failed"}),
         *sample(5, 1, {"n2": "failed"}),
     )  # fmt: skip
-    assert series.extract_membership_intervals(recorded, NODES) == [
+    assert series.condense_views(series.extract_views(recorded, "members"), NODES) == [
         series.ObservedStatusInterval("n1", "n2", "alive", 1, 3),
         series.ObservedStatusInterval("n1", "n2", "failed", 3, 5),
     ]
@@ -102,7 +102,10 @@ def test_nothing_is_known_after_a_sample_that_failed() -> None:
     recorded = history(
         *sample(1, 1, {"n2": "alive"}), *sample(2, 1, None), *sample(4, 1, {"n2": "alive"}), *sample(5, 2, {})
     )
-    bands = [(band.start, band.end) for band in series.extract_membership_intervals(recorded, NODES)]
+    bands = [
+        (band.start, band.end)
+        for band in series.condense_views(series.extract_views(recorded, "members"), NODES)
+    ]
     assert bands == [(1, 2), (4, 5)]
 
 
@@ -114,7 +117,7 @@ def test_a_large_cluster_shows_the_worst_that_another_node_held() -> None:
     )  # fmt: skip
     assert [
         (band.target, band.status, band.start, band.end)
-        for band in series.extract_membership_intervals(recorded, nodes)
+        for band in series.condense_views(series.extract_views(recorded, "members"), nodes)
     ] == [
         ("n2", "alive", 0, 2),
         ("n2", "suspect", 2, 3),

@@ -265,7 +265,7 @@ def test_only_many_failed_requests_before_the_next_crash_are_told(quiet, count, 
 def test_the_issue_counts_an_applications_probes_among_its_requests(quiet):
     run = check(quiet, exit_of("n2", 6)).run
     counts = {"submit": {"ok": 33, "fail": 81}, "probe": {"fail": 249}}
-    test = msgspec.structs.replace(run.test, workload="invariant")
+    test = msgspec.structs.replace(run.test, workload="invariant", drives_application=True)
     text = describe_load(test, msgspec.structs.replace(run.results, counts=counts))
     assert "This run sent 114 requests, and 249 more as probes" in text
 

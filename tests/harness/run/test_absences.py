@@ -16,7 +16,8 @@ from splitbrain.harness.run.absences import AbsencePlanner, compute_longest_abse
 from splitbrain.harness.scenarios.fault_script import FaultScript, ScriptStep
 from splitbrain.harness.scenarios.scenario import Scenario
 from splitbrain.harness.systems import Options
-from splitbrain.harness.systems.described.file import InvalidSystemFile, read_description
+from splitbrain.harness.systems.described.file import read_description
+from splitbrain.harness.systems.described.reading import InvalidSystemFile
 from splitbrain.harness.systems.described.roles import assign_roles
 from splitbrain.harness.worlds import SetupError
 from tests.harness.run.primary_store import ANY_ONE, write_file

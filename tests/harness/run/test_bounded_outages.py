@@ -14,7 +14,8 @@ from splitbrain.harness.campaigns.night.trial import map_promised_entries
 from splitbrain.harness.options import parse_run_options, resolve
 from splitbrain.harness.run.absences import AbsencePlanner
 from splitbrain.harness.store import Results
-from splitbrain.harness.systems.described.file import InvalidSystemFile, read_description
+from splitbrain.harness.systems.described.file import read_description
+from splitbrain.harness.systems.described.reading import InvalidSystemFile
 from splitbrain.harness.systems.described.roles import assign_roles
 from splitbrain.harness.worlds import SetupError
 from tests.support.absences import build_history, lose

@@ -25,7 +25,6 @@ from splitbrain.harness.store import ProblemRecord
 from splitbrain.harness.store.signatures import list_failure_signatures
 from splitbrain.harness.store.upgrade.messages import derive_problem_fields
 from splitbrain.harness.suite.run import record_outcome
-from splitbrain.harness.systems.clients import MISMATCH
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.real import client_proxy
 
@@ -40,7 +39,7 @@ def test_completions_record_the_code_and_the_status(bench):
     cases = [
         (Refused("held", code=ErrorCode.CONFLICT, status=409), "conflict", 409),
         (Indeterminate("lost", status="08006"), "indeterminate", "08006"),
-        (Refused(f"{MISMATCH} 3"), "refused", None),
+        (Refused("the value was not 3"), "refused", None),
         (Refused(UNSUPPORTED, code="own"), "own", None),
         (NumberedRefusal("no"), "refused", None),
         (TimeoutError(), "timeout", None),

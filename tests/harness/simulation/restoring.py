@@ -14,7 +14,8 @@ from splitbrain.harness.generator import Source
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import KV, Refused
 from splitbrain.harness.systems.consul_api.client import ConsulKV, check_response
-from splitbrain.harness.systems.proconsul.adapter import HTTP_PORT, Proconsul
+from splitbrain.harness.systems.consul_api.features import HTTP_PORT
+from splitbrain.harness.systems.proconsul.adapter import Proconsul
 from splitbrain.harness.systems.support.http import HttpClient
 from splitbrain.harness.test import Test
 from splitbrain.harness.worlds import Cluster

@@ -15,15 +15,8 @@ from splitbrain.harness.campaigns.shrinking.shrink import shrink
 from splitbrain.harness.cli import main
 from splitbrain.harness.run.progress import PhaseRecorder
 from splitbrain.harness.scenarios.scenario import Fault, Scenario, read, simulate, simulate_seed
-from splitbrain.harness.simulation.sweep import (
-    SeedResult,
-    SweepPlan,
-    SweepTotals,
-    count_faults,
-    parse_seeds,
-    run_seed,
-    sweep,
-)
+from splitbrain.harness.simulation.seeds import SeedResult, count_faults
+from splitbrain.harness.simulation.sweep import SweepPlan, SweepTotals, parse_seeds, run_seed, sweep
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.proconsul.adapter import Proconsul
 from tests.support import campaigns
@@ -397,7 +390,8 @@ def test_unknown_is_counted_apart_from_failures() -> None:
 
 
 def test_an_unknown_run_without_a_scenario_is_named():
-    from splitbrain.harness.simulation.sweep import SeedResult, SweepTotals
+    from splitbrain.harness.simulation.seeds import SeedResult
+    from splitbrain.harness.simulation.sweep import SweepTotals
 
     tally = SweepTotals()
     tally.add_seed_result(SeedResult("set", 7, "unknown", None, "no final read", None, 0, {}, 0.0, 0.0))

@@ -7,7 +7,8 @@ import pytest
 
 from splitbrain.harness.cli import main
 from splitbrain.harness.simulation import budget
-from splitbrain.harness.simulation.sweep import SeedBatch, SeedResult, SweepPlan, sweep
+from splitbrain.harness.simulation.seeds import SeedResult
+from splitbrain.harness.simulation.sweep import SeedBatch, SweepPlan, sweep
 from splitbrain.harness.simulation.topologies import list_topologies
 from splitbrain.workloads.set import Set
 

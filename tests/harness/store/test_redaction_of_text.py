@@ -2,7 +2,7 @@
 
 import pytest
 
-from splitbrain.harness.secrecy.context import list_secrets, redact_source, redact_text
+from splitbrain.harness.secrecy.context import find_marked_values, list_secrets, redact_source, replace_spans
 
 IN_LOGS = [
     "app:hunter2@tcp(db:3306)/shop",
@@ -60,7 +60,7 @@ IN_SOURCES = [
 @pytest.mark.parametrize("text", IN_LOGS + IN_SOURCES)
 def test_a_secret_is_hidden(text):
     assert "hunter2" not in redact_source(text)
-    assert text in IN_SOURCES or "hunter2" not in redact_text(text)
+    assert text in IN_SOURCES or "hunter2" not in replace_spans(text, find_marked_values(text))
 
 
 @pytest.mark.parametrize(
@@ -85,7 +85,7 @@ def test_other_text_stays(text):
 
 @pytest.mark.parametrize("text", ["stale fencing token: 41 < 42", "invalid token: expired", "write token=7"])
 def test_evidence_stays(text):
-    assert redact_text(text) == text
+    assert replace_spans(text, find_marked_values(text)) == text
 
 
 @pytest.mark.parametrize("text", ["PASSWORD: ${PW:-hunter2}", "requirepass hunter2 # prod"])

@@ -7,12 +7,12 @@ from typing import Any
 import pytest
 
 from splitbrain.harness.store import Outcome, ProblemRecord, Results
+from splitbrain.harness.store.failures import strip_run_specific_details
 from splitbrain.harness.store.signatures import (
     format_label,
     list_failure_signatures,
     list_keys,
     list_symptom_keys,
-    strip_run_specific_details,
 )
 from splitbrain.harness.store.upgrade.messages import derive_problem_fields
 from splitbrain.harness.verdict import Evidence, Verdict

@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from splitbrain.harness import assembly, registry
+from splitbrain.harness import assembly, registry, store
 from splitbrain.harness import options as run_options
 from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.history import History, Op
@@ -218,7 +218,8 @@ def test_an_adapter_cannot_survive_an_unknown_kind(monkeypatch):
 
 
 @pytest.mark.parametrize(("version", "is_compared"), [(3, False), (4, True)])
-def test_the_final_reads_of_an_earlier_release_are_not_compared(version, is_compared):
+def test_the_final_reads_of_an_earlier_release_are_not_compared(version, is_compared, tmp_path):
     stored = msgspec.structs.replace(store_record("--system=postgres --reads=stale", "set"), format=version)
-    test = assembly.build_test_for_recheck(stored)
+    store.write_test_record(tmp_path, stored)
+    test = assembly.build_test_for_recheck(store.read_test_record(tmp_path))
     assert (test.workload.checkers(test)[0].deadline is not None) == is_compared

@@ -20,7 +20,8 @@ import psutil
 import pytest
 
 from splitbrain.harness.cli import main
-from splitbrain.harness.simulation.sweep import SeedResult, SweepPlan, SweepTotals, sweep
+from splitbrain.harness.simulation.seeds import SeedResult
+from splitbrain.harness.simulation.sweep import SweepPlan, SweepTotals, sweep
 from splitbrain.harness.store import list_runs
 from splitbrain.harness.store import night as record
 from splitbrain.harness.workers import dask

@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 
 from splitbrain.impl.gossip import LAN, LOCAL, WAN, Config, formulas
 from splitbrain.impl.gossip.config import MILLISECOND, SECOND
+from tests.support import gossip_bounds
 
 
 @pytest.mark.parametrize(
@@ -71,11 +72,11 @@ def test_reconnects_are_shared_among_the_living(failed: int, alive: int, chance:
 
 @given(st.sampled_from([LAN, WAN, LOCAL]), st.integers(2, 10_000))
 def test_bounds_grow_with_the_cluster_and_exceed_what_they_are_made_of(config: Config, n: int) -> None:
-    detection = formulas.compute_failure_detection_bound_ns(config, n)
-    assert detection > formulas.compute_suspicion_timeout_max_ns(
+    detection = gossip_bounds.compute_failure_detection_bound_ns(config, n)
+    assert detection > gossip_bounds.compute_suspicion_timeout_max_ns(
         config, n
-    ) + formulas.compute_dissemination_bound_ns(config, n)
-    assert formulas.compute_failure_detection_bound_ns(config, n + 1) >= detection
-    assert formulas.compute_convergence_bound_ns(config, n, 0) < formulas.compute_convergence_bound_ns(
-        config, n, 600 * SECOND
-    )
+    ) + gossip_bounds.compute_dissemination_bound_ns(config, n)
+    assert gossip_bounds.compute_failure_detection_bound_ns(config, n + 1) >= detection
+    assert gossip_bounds.compute_convergence_bound_ns(
+        config, n, 0
+    ) < gossip_bounds.compute_convergence_bound_ns(config, n, 600 * SECOND)

@@ -10,12 +10,13 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from splitbrain.impl.gossip import LAN, LOCAL, Config, Gossip, MemberChanged, formulas
+from splitbrain.impl.gossip import LAN, LOCAL, Config, Gossip, MemberChanged
 from splitbrain.impl.gossip.config import SECOND
 from splitbrain.impl.gossip.memberlist import _Probe
 from splitbrain.impl.gossip.table import Node
 from splitbrain.impl.gossip.wire import Alive, Dead, NodeState
 from splitbrain.impl.simulation.gossip.pool import Pool
+from tests.support import gossip_bounds
 
 # --- promises
 
@@ -51,7 +52,7 @@ def test_a_death_is_seen_by_all_within_its_bound(config: Config, count: int) -> 
         pool = Pool(seed, config, loss=0.02)
         pool.start_and_join_agents(count)
         pool.kill("n2")
-        limit_ns = formulas.compute_failure_detection_bound_ns(config, count)
+        limit_ns = gossip_bounds.compute_failure_detection_bound_ns(config, count)
         pool.run_until(partial(pool.is_status_seen_by_all, "n2", "failed"), limit_ns)
         pool.run(90 * SECOND)
         assert pool.is_status_seen_by_all("n2", "failed"), "the dead stay dead"
@@ -67,7 +68,8 @@ def test_a_healed_partition_converges_within_its_bound(minority: int, cut_second
         pool.run(cut_seconds * SECOND)
         pool.heal()
         pool.run_until(
-            pool.is_membership_converged, formulas.compute_convergence_bound_ns(LAN, 5, cut_seconds * SECOND)
+            pool.is_membership_converged,
+            gossip_bounds.compute_convergence_bound_ns(LAN, 5, cut_seconds * SECOND),
         )
 
 
@@ -85,7 +87,7 @@ def test_two_members_alone_find_each_other_among_the_dead_within_the_bound() -> 
             pool.kill(name)
         pool.run(60 * SECOND)
         pool.heal()
-        bound_ns = formulas.compute_convergence_bound_ns(LAN, 5, 120 * SECOND, dead=3)
+        bound_ns = gossip_bounds.compute_convergence_bound_ns(LAN, 5, 120 * SECOND, dead=3)
         began_ns = pool.now_ns
         for one, other in ((names[0], names[4]), (names[4], names[0])):
             found = partial(sees_alive, pool, one, other)
@@ -295,7 +297,7 @@ def heals(core: type[Gossip]) -> bool:
         pool.heal()
         try:
             pool.run_until(
-                pool.is_membership_converged, formulas.compute_convergence_bound_ns(LAN, 5, 30 * SECOND)
+                pool.is_membership_converged, gossip_bounds.compute_convergence_bound_ns(LAN, 5, 30 * SECOND)
             )
         except AssertionError:
             return False
@@ -319,7 +321,9 @@ def buries_nobody_after_a_heal(core: type[Gossip]) -> bool:
     pool.run(30 * SECOND)
     pool.heal()
     before = len(pool.list_member_changes("failed"))
-    pool.run_until(pool.is_membership_converged, formulas.compute_convergence_bound_ns(LAN, 6, 30 * SECOND))
+    pool.run_until(
+        pool.is_membership_converged, gossip_bounds.compute_convergence_bound_ns(LAN, 6, 30 * SECOND)
+    )
     return len(pool.list_member_changes("failed")) == before
 
 
@@ -330,7 +334,7 @@ def doubts_the_dead_until_they_are_failed(core: type[Gossip]) -> bool:
     pool.kill("n2")
     pool.run_until(
         lambda: pool.is_status_seen_by_all("n2", "failed"),
-        formulas.compute_failure_detection_bound_ns(LAN, 4),
+        gossip_bounds.compute_failure_detection_bound_ns(LAN, 4),
     )
     return not pool.list_member_changes("cleared", "n2")
 

@@ -7,6 +7,7 @@ from functools import partial
 from splitbrain.impl.gossip import LAN, MemberChanged, OpenStream, StreamReader, UserEvent, formulas, wire
 from splitbrain.impl.gossip.config import SECOND
 from splitbrain.impl.simulation.gossip.pool import Pool
+from tests.support import gossip_bounds
 
 AGENTS = 100
 
@@ -31,7 +32,7 @@ def test_a_join_is_known_to_all_within_the_bound() -> None:
     pool = _pool(2)
     pool.start("new")
     pool.join("new", "n1")
-    limit_ns = formulas.compute_dissemination_bound_ns(LAN, AGENTS + 1)
+    limit_ns = gossip_bounds.compute_dissemination_bound_ns(LAN, AGENTS + 1)
     pool.run_until(partial(pool.is_status_seen_by_all, "new", "alive"), limit_ns)
 
 
@@ -41,7 +42,7 @@ def test_a_kill_is_detected_within_its_bounds() -> None:
     pool.kill("n7")
     pool.run_until(
         partial(pool.is_status_seen_by_all, "n7", "failed"),
-        formulas.compute_failure_detection_bound_ns(LAN, AGENTS),
+        gossip_bounds.compute_failure_detection_bound_ns(LAN, AGENTS),
     )
     shortest_ns = formulas.compute_suspicion_timeout_min_ns(
         LAN.suspicion_multiplier, AGENTS, LAN.probe_interval_ns
@@ -61,7 +62,7 @@ def test_without_loss_nobody_is_suspected() -> None:
 def test_a_user_event_reaches_all_within_the_spread_of_a_broadcast() -> None:
     pool = _pool(5)
     pool.deliver_input("n1", lambda core, now_ns: core.send_user_event("deploy", b"7", False, now_ns))
-    pool.run(formulas.compute_broadcast_duration_ns(LAN, AGENTS))
+    pool.run(gossip_bounds.compute_broadcast_duration_ns(LAN, AGENTS))
     reached = [each.node for each in pool.happened if isinstance(each.effect, UserEvent)]
     assert len(reached) == len(set(reached)) == AGENTS
 

@@ -6,7 +6,8 @@ import asyncio
 from pathlib import Path
 
 from splitbrain.harness.systems import Options
-from splitbrain.harness.systems.proconsul.adapter import HTTP_PORT, Proconsul
+from splitbrain.harness.systems.consul_api.features import HTTP_PORT
+from splitbrain.harness.systems.proconsul.adapter import Proconsul
 from splitbrain.harness.worlds.sim import Sim
 
 CONNECTIONS = 40

@@ -36,7 +36,7 @@ from splitbrain.impl.raft import (
     Server,
     Snapshot,
 )
-from splitbrain.impl.simulation.raft.cores import Disk
+from splitbrain.impl.simulation.raft.disk import Disk
 
 SCRIPTS = sorted((Path(__file__).parent / "interactions").glob("*.txt"))
 MILLISECOND_NS = 1_000_000

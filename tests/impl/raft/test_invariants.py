@@ -21,14 +21,9 @@ from splitbrain.impl.raft import (
 )
 from splitbrain.impl.raft.types import MILLISECOND_NS
 from splitbrain.impl.simulation.raft.cluster import Cluster
-from splitbrain.impl.simulation.raft.cores import (
-    drain_messages,
-    make_configuration,
-    make_follower,
-    promote_to_leader,
-)
 from splitbrain.impl.simulation.raft.invariants import PropertyViolated, RaftInvariants
 from splitbrain.impl.simulation.raft.settings import SimulationParameters
+from tests.support.raft_cores import drain_messages, make_configuration, make_follower, promote_to_leader
 
 
 @pytest.fixture

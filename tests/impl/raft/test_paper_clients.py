@@ -20,12 +20,7 @@ from splitbrain.impl.raft import (
     TimeoutNow,
     TransferRefused,
 )
-from splitbrain.impl.simulation.raft.cores import (
-    drain_messages,
-    make_configuration,
-    make_follower,
-    promote_to_leader,
-)
+from tests.support.raft_cores import drain_messages, make_configuration, make_follower, promote_to_leader
 
 CONFIG = Config()
 

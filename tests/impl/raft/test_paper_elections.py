@@ -25,7 +25,7 @@ from splitbrain.impl.raft import (
     Role,
     VoteReply,
 )
-from splitbrain.impl.simulation.raft.cores import (
+from tests.support.raft_cores import (
     drain_messages,
     make_configuration,
     make_follower,

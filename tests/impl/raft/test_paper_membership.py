@@ -29,7 +29,7 @@ from splitbrain.impl.raft import (
     encode_configuration,
 )
 from splitbrain.impl.raft.membership import apply_change
-from splitbrain.impl.simulation.raft.cores import (
+from tests.support.raft_cores import (
     drain_messages,
     make_configuration,
     make_follower,

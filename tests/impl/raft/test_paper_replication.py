@@ -17,14 +17,9 @@ from splitbrain.impl.raft import (
     Role,
 )
 from splitbrain.impl.raft.progress import ProgressState
-from splitbrain.impl.simulation.raft.cores import (
-    drain_messages,
-    make_configuration,
-    make_follower,
-    promote_to_leader,
-)
 from splitbrain.impl.simulation.raft.settings import Faults, SimulationParameters
 from splitbrain.impl.simulation.raft.simulation import Simulation
+from tests.support.raft_cores import drain_messages, make_configuration, make_follower, promote_to_leader
 
 LATER = 10 * Config().heartbeat_timeout_ns
 

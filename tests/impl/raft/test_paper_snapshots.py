@@ -23,12 +23,7 @@ from splitbrain.impl.raft import (
     encode_configuration,
 )
 from splitbrain.impl.raft.progress import ProgressState
-from splitbrain.impl.simulation.raft.cores import (
-    drain_messages,
-    make_configuration,
-    make_follower,
-    promote_to_leader,
-)
+from tests.support.raft_cores import drain_messages, make_configuration, make_follower, promote_to_leader
 
 LATER = 10 * Config().heartbeat_timeout_ns
 THREE = make_configuration("1", "2", "3")

@@ -24,12 +24,7 @@ from splitbrain.impl.raft import (
     Role,
 )
 from splitbrain.impl.raft.membership import ERA, Recovery
-from splitbrain.impl.simulation.raft.cores import (
-    drain_messages,
-    make_configuration,
-    make_follower,
-    promote_to_leader,
-)
+from tests.support.raft_cores import drain_messages, make_configuration, make_follower, promote_to_leader
 
 
 def acknowledge(raft: Raft, source: str, index: int) -> None:

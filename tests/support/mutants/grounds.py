@@ -22,7 +22,6 @@ from splitbrain.impl.gossip import (
     MemberChanged,
     SendDatagram,
     UserEvent,
-    formulas,
     wire,
 )
 from splitbrain.impl.gossip.config import MILLISECOND, SECOND
@@ -52,6 +51,7 @@ from splitbrain.impl.simulation.raft.settings import (
 )
 from splitbrain.impl.simulation.raft.simulation import Simulation
 from splitbrain.impl.state import StateMachine, encode_command
+from tests.support import gossip_bounds
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -405,7 +405,7 @@ def restart_after_many_lives(system: System, seed: int) -> None:
     _require_condition_within(
         pool,
         lambda: pool.is_status_seen_by_all("n2", "failed"),
-        formulas.compute_failure_detection_bound_ns(LAN, 5),
+        gossip_bounds.compute_failure_detection_bound_ns(LAN, 5),
         "Detection",
     )
     pool.start("n2", core=core)
@@ -417,13 +417,13 @@ def restart_after_many_lives(system: System, seed: int) -> None:
 
 def a_member_fails(system: System, seed: int) -> None:
     """Kill a member, and require that all others see it as failed within
-    `formulas.compute_failure_detection_bound_ns`, without ever clearing their suspicion of it."""
+    `gossip_bounds.compute_failure_detection_bound_ns`, without ever clearing their suspicion of it."""
     pool, _, _ = start_pool(system, seed, 4)
     pool.kill("n2")
     _require_condition_within(
         pool,
         lambda: pool.is_status_seen_by_all("n2", "failed"),
-        formulas.compute_failure_detection_bound_ns(LAN, 4),
+        gossip_bounds.compute_failure_detection_bound_ns(LAN, 4),
         "Detection",
     )
     _require(
@@ -457,7 +457,7 @@ def late_acks(system: System, seed: int) -> None:
             wire.encode_packet([wire.encode(alive)], checksum=False), (f"10.0.0.{number}", 7946), 0
         )
     acks: list[tuple[int, Ack]] = []
-    while core.now_ns < formulas.compute_failure_detection_bound_ns(LAN, 10):
+    while core.now_ns < gossip_bounds.compute_failure_detection_bound_ns(LAN, 10):
         now_ns = min([core.deadline_ns, *(due_ns for due_ns, _ in acks)])
         for due_ns, ack in acks:
             if due_ns <= now_ns:
@@ -493,7 +493,7 @@ def a_healed_partition(system: System, seed: int) -> None:
     _require_condition_within(
         pool,
         lambda: len(pool.list_member_changes("failed")) == 18,
-        formulas.compute_failure_detection_bound_ns(LAN, 6),
+        gossip_bounds.compute_failure_detection_bound_ns(LAN, 6),
         "Detection",
     )
     pool.run(10 * SECOND)
@@ -502,7 +502,7 @@ def a_healed_partition(system: System, seed: int) -> None:
     _require_condition_within(
         pool,
         pool.is_membership_converged,
-        formulas.compute_convergence_bound_ns(LAN, 6, 30 * SECOND),
+        gossip_bounds.compute_convergence_bound_ns(LAN, 6, 30 * SECOND),
         "Convergence",
     )
     after = len(pool.list_member_changes("failed"))
@@ -524,7 +524,7 @@ def an_event_under_loss(system: System, seed: int) -> None:
     pool.run(2 * SECOND)
     pool.loss = 0.2
     pool.deliver_input("n1", lambda agent, now_ns: agent.send_user_event("deploy", b"", False, now_ns))
-    pool.run(2 * formulas.compute_broadcast_duration_ns(LAN, 30))
+    pool.run(2 * gossip_bounds.compute_broadcast_duration_ns(LAN, 30))
     reached = [each.node for each in pool.happened if isinstance(each.effect, UserEvent)]
     _require(len(reached) >= 0.9 * len(names), "Spread", f"an event reached {len(reached)} of {len(names)}")
 
@@ -567,7 +567,10 @@ def a_name_moves(system: System, seed: int) -> None:
     pool.start("n2", core=core, address=("10.9.9.9", 7946))
     pool.join("n2", "n1")
     _require_condition_within(
-        pool, pool.is_membership_converged, formulas.compute_convergence_bound_ns(LAN, 4, 0), "Name Ownership"
+        pool,
+        pool.is_membership_converged,
+        gossip_bounds.compute_convergence_bound_ns(LAN, 4, 0),
+        "Name Ownership",
     )
 
 

@@ -36,7 +36,7 @@ WATCHED = {
     f"{_WORLDS}.clocks.ptrace": {"trace_me": CLOCKS, "seize": CLOCKS, "seize_child": CLOCKS},
     f"{_WORLDS}.clocks.faster": {"accelerate_own_process": SPEED, "explain_why_unavailable": SPEED},
     "splitbrain.harness.options.resolve": {"_find_missing_netns_dependency": NAMESPACES},
-    "splitbrain.harness.report.screenshot": {"start_browser": BROWSER},
+    "tests.support.screenshot": {"start_browser": BROWSER},
     "splitbrain.nemesis.composition": {
         "describe_missing_capabilities": lambda missing, forbidden: missing & forbidden.keys()
     },

@@ -14,14 +14,13 @@ import msgspec
 import pytest
 
 from splitbrain.harness import store
-from splitbrain.harness.campaigns.index.hunt import format_names_grouped_by_reason, summarize
+from splitbrain.harness.campaigns.index.hunt import _group_names_by_reason, summarize
 from splitbrain.harness.campaigns.night.work import EntryRunner
 from splitbrain.harness.cli import main
 from splitbrain.harness.records import formats
-from splitbrain.harness.records.failure_kinds import format_title
+from splitbrain.harness.records.failure_kinds import LACKS_EVIDENCE, NOT_SET_UP, format_title
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store.night import RunRecord, TrialRecord
-from splitbrain.harness.store.signatures import LACKS_EVIDENCE, NOT_SET_UP
 from splitbrain.harness.store.upgrade.failure_names import translate_name
 from splitbrain.harness.verdict import Verdict
 from splitbrain.harness.worlds.errors import SLOW_START
@@ -182,7 +181,7 @@ def test_what_is_left_out_is_announced_first_and_grouped_by_reason(capsys):
     assert re.match(
         r"The random search leaves out these faults: .*power", capsys.readouterr().out.splitlines()[1]
     )
-    assert format_names_grouped_by_reason({"a": "x", "b": "y", "c": "x"}) == ["a, c (x)", "b (y)"]
+    assert [*_group_names_by_reason({"a": "x", "b": "y", "c": "x"})] == [("a, c", "x"), ("b", "y")]
 
 
 def test_a_fault_that_never_took_effect_is_listed(capsys):

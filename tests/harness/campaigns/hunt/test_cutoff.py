@@ -13,8 +13,9 @@ from splitbrain.harness import assembly, store
 from splitbrain.harness.campaigns.index.hunt import format_summary, summarize
 from splitbrain.harness.campaigns.index.reasons import describe_reason
 from splitbrain.harness.campaigns.night import plan
+from splitbrain.harness.campaigns.night.context import TrialContext
 from splitbrain.harness.campaigns.night.runs import _find_repeating_error
-from splitbrain.harness.campaigns.night.work import EntryJob, TrialContext
+from splitbrain.harness.campaigns.night.work import EntryJob
 from splitbrain.harness.crash_images import search
 from splitbrain.harness.crash_images.triage import Triage
 from splitbrain.harness.history import History, Op

@@ -12,7 +12,7 @@ from splitbrain.harness.campaigns.hunt.backlogs import list_outages, plan_outage
 from splitbrain.harness.campaigns.hunt.experience import TrialStatistics, list_fault_labels
 from splitbrain.harness.campaigns.hunt.space import build_trial_space
 from splitbrain.harness.campaigns.index.hunt import format_summary, summarize
-from splitbrain.harness.campaigns.night.work import TrialContext
+from splitbrain.harness.campaigns.night.context import TrialContext
 from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.store.night import EntryRecord, ImageStatistics, RunRecord, TrialRecord, read_plan
 from splitbrain.harness.worlds.capabilities import DISK_JOURNAL

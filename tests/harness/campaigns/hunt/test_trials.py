@@ -17,10 +17,9 @@ from splitbrain.harness.campaigns.hunt.obstacles import IN_A_ROW_MAX, HuntAborte
 from splitbrain.harness.campaigns.hunt.session import create_hunt_record
 from splitbrain.harness.campaigns.hunt.space import build_trial_space
 from splitbrain.harness.campaigns.hunt.trials import draw_trial, draw_trials, generate_trials
-from splitbrain.harness.campaigns.index.hunt import read_plan
 from splitbrain.harness.campaigns.night.plan import PlanError, build_entry, parse_entry_options
 from splitbrain.harness.options import parse_run_options, resolve, validate
-from splitbrain.harness.store.night import RunRecord, TrialRecord
+from splitbrain.harness.store.night import RunRecord, TrialRecord, read_plan
 from splitbrain.harness.systems import Exemption, Promise, System
 from splitbrain.harness.systems.memory.adapter import Memory
 from splitbrain.harness.systems.proconsul.adapter import Proconsul

@@ -13,10 +13,10 @@ import pytest
 from splitbrain.harness import report, store
 from splitbrain.harness.campaigns import index
 from splitbrain.harness.campaigns.index import digests
-from splitbrain.harness.report import screenshot
 from splitbrain.harness.store import night
 from splitbrain.harness.store.impact import Damage, Disruption, Impact
 from tests.harness.campaigns.index.many import runs
+from tests.support import screenshot
 from tests.support.hunt_records import build_hunt, build_trial
 from tests.support.nights import Nights
 from tests.support.pages import CONTRAST

@@ -18,7 +18,8 @@ import pytest
 from splitbrain.harness import store
 from splitbrain.harness.campaigns.index.serve import create_server
 from splitbrain.harness.history import Op, encode
-from splitbrain.harness.report import run_files, screenshot
+from splitbrain.harness.report import run_files
+from tests.support import screenshot
 from tests.support.nights import Nights
 
 

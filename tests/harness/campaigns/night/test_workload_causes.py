@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from splitbrain.harness.campaigns.index import hunt, words
-from splitbrain.harness.campaigns.night.work import TrialContext
+from splitbrain.harness.campaigns.night.context import TrialContext
 from splitbrain.harness.store import ProblemRecord, Results
 from splitbrain.harness.store.night import (
     EntryRecord,

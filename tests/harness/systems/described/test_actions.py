@@ -15,7 +15,8 @@ from hypothesis import strategies as st
 from splitbrain import Indeterminate, Options, Refused, SetupError
 from splitbrain.harness.systems.described import logins, setup
 from splitbrain.harness.systems.described.credentials import Credentials, is_saved_secret
-from splitbrain.harness.systems.described.file import InvalidSystemFile, read_description
+from splitbrain.harness.systems.described.file import read_description
+from splitbrain.harness.systems.described.reading import InvalidSystemFile
 from splitbrain.harness.systems.described.system import create_system_from_file
 from splitbrain.harness.systems.described.templates import fill_placeholders
 from splitbrain.harness.systems.support import client_program

@@ -7,7 +7,8 @@ import pytest
 
 from splitbrain import Indeterminate, Options
 from splitbrain.harness.systems.described import members
-from splitbrain.harness.systems.described.file import InvalidSystemFile, read_description
+from splitbrain.harness.systems.described.file import read_description
+from splitbrain.harness.systems.described.reading import InvalidSystemFile
 from splitbrain.harness.systems.described.system import create_system_from_file
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.netns.cluster import Netns

@@ -7,7 +7,8 @@ from splitbrain.harness import registry
 from splitbrain.harness.options import WrongOption, get_option_value, parse_options, resolve, validate
 from splitbrain.harness.options.rerun import spec_to_arguments
 from splitbrain.harness.systems import Exemption, Maintainable, System
-from splitbrain.harness.systems.described.file import InvalidSystemFile, read_description
+from splitbrain.harness.systems.described.file import read_description
+from splitbrain.harness.systems.described.reading import InvalidSystemFile
 from splitbrain.harness.systems.described.templates import fill_placeholders
 from splitbrain.harness.trust import TrustRequired, check_run_is_allowed
 

@@ -6,8 +6,8 @@ import pytest
 
 from splitbrain.harness import assembly
 from splitbrain.harness.systems import Options, declared
-from splitbrain.harness.systems.described.file import InvalidSystemFile
-from splitbrain.harness.systems.described.services import assign_roles
+from splitbrain.harness.systems.described.reading import InvalidSystemFile
+from splitbrain.harness.systems.described.roles import assign_roles
 from splitbrain.harness.systems.described.system import create_system_from_file
 
 SERVICES = """

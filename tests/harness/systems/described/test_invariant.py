@@ -16,8 +16,9 @@ from splitbrain import Indeterminate, Refused
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.scenarios.scenario import read
 from splitbrain.harness.systems.described import invariant_client, setup
-from splitbrain.harness.systems.described.file import InvalidSystemFile, read_description
+from splitbrain.harness.systems.described.file import read_description
 from splitbrain.harness.systems.described.invariant_client import find_ids, verify_invariant
+from splitbrain.harness.systems.described.reading import InvalidSystemFile
 from splitbrain.harness.systems.described.system import DescribedSystem
 from splitbrain.harness.systems.described.templates import fill_placeholders
 from splitbrain.harness.worlds import CommandResult, SetupError

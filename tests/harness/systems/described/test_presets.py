@@ -16,8 +16,8 @@ from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.declared import list_third_party_nodes
 from splitbrain.harness.systems.described import launcher
 from splitbrain.harness.systems.described import preset as preset_module
-from splitbrain.harness.systems.described.file import InvalidSystemFile
 from splitbrain.harness.systems.described.launcher import find_direct_dependencies
+from splitbrain.harness.systems.described.reading import InvalidSystemFile
 from splitbrain.harness.systems.described.service import Service
 from splitbrain.harness.systems.described.system import DescribedSystem, create_system_from_file
 from splitbrain.harness.worlds.kubernetes.cluster import PodCluster

@@ -10,7 +10,7 @@ from splitbrain import SetupError
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.described import invariant_client, round_trip, setup
-from splitbrain.harness.systems.described.file import InvalidSystemFile
+from splitbrain.harness.systems.described.reading import InvalidSystemFile
 from splitbrain.harness.systems.described.system import create_system_from_file
 from splitbrain.harness.systems.support import client_program
 from splitbrain.harness.systems.support.keys import KeyPrefixClient

@@ -3,7 +3,8 @@
 import pytest
 
 from splitbrain.harness.systems import Options
-from splitbrain.harness.systems.described.file import InvalidSystemFile, read_description
+from splitbrain.harness.systems.described.file import read_description
+from splitbrain.harness.systems.described.reading import InvalidSystemFile
 from splitbrain.harness.systems.described.system import DescribedSystem
 from splitbrain.harness.worlds.services import RestartPolicy
 

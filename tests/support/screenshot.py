@@ -1,6 +1,6 @@
 """Take a screenshot of a report with headless Chromium.
 
-    python -m splitbrain.harness.report.screenshot STORE OUT.png
+    python -m tests.support.screenshot STORE OUT.png
 
 Needs the `test` extra (selenium) and Debian's `chromium` and `chromium-driver`. The browser can only connect
 to this machine.
@@ -119,9 +119,7 @@ def save_screenshot(driver: Chrome, out: Path, *, full: bool = False) -> None:
 
 
 def main(arguments: list[str] | None = None) -> int:
-    parser = argparse.ArgumentParser(
-        prog="python -m splitbrain.harness.report.screenshot", description=__doc__
-    )
+    parser = argparse.ArgumentParser(prog="python -m tests.support.screenshot", description=__doc__)
     parser.add_argument("store", type=Path, help="a run's directory, with its report.html")
     parser.add_argument("out", type=Path, help="the PNG file to write")
     parser.add_argument("--width", type=int, default=1440)
