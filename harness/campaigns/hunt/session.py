@@ -22,7 +22,7 @@ from splitbrain.harness.campaigns.hunt.scheduler import HuntScheduler
 from splitbrain.harness.campaigns.hunt.search import Search, collect_experience
 from splitbrain.harness.campaigns.hunt.space import TrialSpace
 from splitbrain.harness.campaigns.index import hunt as result
-from splitbrain.harness.campaigns.index.failures import FailureGroup, format_duration, pluralize
+from splitbrain.harness.campaigns.index.failures import FailureGroup, format_duration
 from splitbrain.harness.campaigns.index.problems import list_problems
 from splitbrain.harness.campaigns.keeping.sightings import publish_sightings
 from splitbrain.harness.campaigns.night.creation import read_kept_failures
@@ -32,6 +32,7 @@ from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.execution.warmup import CheckerWarmUpProcess
 from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.options import stored
+from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.report.issue import write_issue
 from splitbrain.harness.report.issue_files import find_issue
 from splitbrain.harness.store.checklist import Mode
