@@ -457,6 +457,7 @@ def add_metadata_to_record(record: TestRecord, test: Test, world: World) -> Test
     return msgspec.structs.replace(
         record,
         roles=test.options.roles,
+        cluster_started=None,
         promise=str(test.promise or "nothing is promised"),
         marks=[
             FaultChartStyleRecord(

@@ -173,6 +173,7 @@ def assert_contains(found, stored):
         ("format-5/night.json", lambda path: night.read(path.parent)),
         ("format-5/test.json", lambda path: run_directory.read_test_record(path.parent)),
         ("format-5/runs.jsonl", lambda path: next(iter(digests.read(path.parent).values()))),
+        ("format-8/own-adapter/test.json", lambda path: run_directory.read_test_record(path.parent)),
         ("format-7/lease/test.json", lambda path: run_directory.read_test_record(path.parent)),
         ("format-7/planned-exits/verdicts.json", lambda path: run_directory.read_results(path.parent)),
         ("format-7/hint/verdicts.json", lambda path: run_directory.read_results(path.parent)),
@@ -204,6 +205,10 @@ def test_a_run_with_a_clean_stop_keeps_its_finding(capsys):
 def test_a_crash_image_of_format_4_has_the_lines_of_a_healthy_start():
     header = image.unpack(RELEASES / "format-7/crash.image", Path("image"))
     assert [*header.start_lines] == ["n1"]
+
+
+def test_a_crash_image_of_format_5_has_what_its_report_needs_of_the_workload():
+    assert image.unpack(RELEASES / "format-8/crash.image", Path("image")).record.drives_application
 
 
 def test_a_history_of_format_4_keeps_the_meaning_of_its_fields():

@@ -6,6 +6,7 @@ import re
 import shutil
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from splitbrain import ROOT
@@ -123,6 +124,15 @@ def test_an_old_run_says_for_which_checks_it_has_no_data(version, expected, tmp_
     store.write_test_record(tmp_path, store.read_test_record(tmp_path))
     judging = store.read_test_record(tmp_path).judging
     assert (judging.collects_evidence, judging.judges_convergence) == expected
+
+
+def test_an_old_run_gets_what_its_report_asked_of_the_adapter_and_the_workload():
+    old = json.loads((SIMULATED / "test.json").read_text())
+    fields = upgrade_fields("test.json", old | {"system": "patroni", "workload": "counter"})
+    test = msgspec.convert(fields, store.TestRecord)
+    assert (test.leadership.title, test.leadership.has_foreign_raft_logs) == ("primary", True)
+    assert (test.client_functions, test.drives_application) == (["add", "read_counter_value"], False)
+    assert upgrade_fields("test.json", old | {"workload": "invariant"})["drives_application"]
 
 
 def test_each_old_name_of_a_bug_has_a_successor():
