@@ -29,8 +29,8 @@ def find_default_store(project: Path = Path()) -> Path:
     """Return the store of a command that runs in `project` without `--store`. Nothing is written.
 
     Only a project's sources move the store. A job that keeps its log there expects the results beside it,
-    unless release 0.6.0 has moved them already. The choice stays the same once it has results, even if
-    `--store=store` is used in between.
+    unless they have moved already. The choice stays the same once it has results, even if `--store=store` is
+    used in between.
     """
     usual = project / USUAL
     other, number = project / ALTERNATIVE, 1

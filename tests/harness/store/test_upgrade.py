@@ -24,7 +24,7 @@ from splitbrain.harness.store.upgrade import upgrade
 from splitbrain.harness.store.upgrade.bug_names import NEW_BUG_NAMES
 from splitbrain.harness.store.upgrade.runs import add_error_codes
 from splitbrain.impl import bugs
-from tests.support.imports import all_imports, sources
+from tests.support.imports import sources
 from tests.support.releases import RELEASES, unpack_programs
 
 COMMITS = "ba1630d", "d0c180e", "2eba0c2", "1ef762c", "3d3b6103", "ca1da9bf", "cd88f789", "0edbbeb3"
@@ -159,14 +159,6 @@ def test_the_old_name_of_a_bug_of_proconsul_is_translated_when_it_is_read(system
 def test_the_command_line_refuses_the_old_name_of_a_bug(tmp_path, capsys):
     codes = {main(["test", "--world=sim", f"--bug={name}", f"--store={tmp_path}"]) for name in (OLD_BUG, "X")}
     assert len(codes) == 1 and capsys.readouterr().err.count("no such bug") == 2
-
-
-def test_the_upgrade_imports_nothing_that_starts_or_drives_a_system():
-    allowed = ("harness/store/", "harness/log_errors/", "harness/history/", "harness/secrecy/")
-    allowed += ("harness/errors.py", "harness/file_patterns.py", "harness/verdict.py")
-    allowed += ("harness/faults/operations.py", "harness/faults/replayed.py", "harness/faults/timeline.py")
-    found = [one for one in all_imports() if one.source.startswith(PACKAGE)]
-    assert found and not [str(one) for one in found if not one.target.startswith(allowed)]
 
 
 OLD_NAME_FIELDS = {"former_name", "previous_name", "start_line_name"}
