@@ -14,8 +14,6 @@ from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from msgspec import structs
-
 from splitbrain.harness.assembly import (
     add_metadata_to_record,
     build_checkers,
@@ -27,7 +25,7 @@ from splitbrain.harness.history import History
 from splitbrain.harness.history.op import decode_lines
 from splitbrain.harness.portable import write_new_record
 from splitbrain.harness.run.checking import check_history_on_shared_machine
-from splitbrain.harness.run.control import append_control, build_load, find_control_seconds
+from splitbrain.harness.run.control import append_control, build_load, find_control_seconds, remove_faults
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.harms import add_harms
 from splitbrain.harness.run.loop import Inspect, Observer, run_synchronously
@@ -152,13 +150,6 @@ def _find_hint(checked: CheckedRun) -> str:
         return ""
     checkers = partial(build_in_process_checkers, run.test)
     return find_share_hint(run.record, run.world, checked.history, checked.results, checkers)
-
-
-def remove_faults(record: TestRecord, seconds: float) -> TestRecord:
-    """Return the record of the same test without faults, and with another time limit."""
-    return structs.replace(
-        record, nemesis="none", moment="", interval=None, fault_duration=None, time_limit=seconds
-    )
 
 
 def _add_control(checked: CheckedRun, file: Path, seconds: int) -> list[Problem]:

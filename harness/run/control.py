@@ -20,7 +20,7 @@ from splitbrain.harness.history import NEMESIS, History, Op
 from splitbrain.harness.history.op import decode_lines
 from splitbrain.harness.run.phases import pace_clients
 from splitbrain.harness.run.planned_exits import find_comparison_seconds
-from splitbrain.harness.store import Results
+from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.test import Script, Test
 from splitbrain.harness.verdict import CONTROL_SECONDS
 
@@ -35,6 +35,20 @@ def find_control_seconds(results: Results) -> int:
     open_verdicts = (one for one in results.verdicts if one.valid != "allowed")
     asked = (int(one.details.get(CONTROL_SECONDS, 0)) for one in open_verdicts)
     return max([find_comparison_seconds(results), *asked])
+
+
+def remove_faults(record: TestRecord, seconds: float) -> TestRecord:
+    """Return the record of the same test without faults, and with another time limit."""
+    return msgspec.structs.replace(
+        record,
+        nemesis="none",
+        plan_file=None,
+        moment="",
+        interval=None,
+        fault_duration=None,
+        upgrade_to=[],
+        time_limit=seconds,
+    )
 
 
 def build_load(test: Test) -> Test:

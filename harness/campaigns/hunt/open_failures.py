@@ -23,7 +23,7 @@ from statistics import fmean
 from splitbrain.harness import assembly
 from splitbrain.harness.campaigns.hunt.space import TrialSpace
 from splitbrain.harness.campaigns.night.demands import OVERHEAD_SECONDS
-from splitbrain.harness.campaigns.night.fault_removal import may_meet_need, remove_faults
+from splitbrain.harness.campaigns.night.fault_removal import may_meet_need, remove_needed_faults
 from splitbrain.harness.campaigns.night.plan import PlanError, Trial, build_trial
 from splitbrain.harness.faults.plan import FaultPlan, NemesisError, PlannedFault
 from splitbrain.harness.faults.plan_text import format_plan
@@ -154,7 +154,7 @@ def _copy_without(trial: Trial, record: TestRecord, needs: set[str]) -> Trial | 
             kinds = sorted({kind for group in assembly.build_test(record).nemesis.asked for kind in group})
             faults = tuple(PlannedFault(kind, is_optional=True) for kind in kinds)
             plan = FaultPlan(faults, moment=plan.moment, images=plan.images)
-        rest = remove_faults(plan, needs, record)
+        rest = remove_needed_faults(plan, needs, record)
         if all(CONSTANT in fault.words for fault in rest.faults) and rest.images is None:
             return None
         moment = trial.options.moment if rest.moment else ""

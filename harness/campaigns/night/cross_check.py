@@ -12,7 +12,7 @@ Rules
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -21,10 +21,10 @@ from typing import Self
 from msgspec.structs import replace
 
 from splitbrain.harness import assembly, store
-from splitbrain.harness.campaigns.night.fault_removal import remove_faults
+from splitbrain.harness.campaigns.night.fault_removal import remove_needed_faults
 from splitbrain.harness.campaigns.night.gate import Gate
 from splitbrain.harness.confirmation import judge_rerun
-from splitbrain.harness.faults.plan import FaultPlan, NemesisError, PlannedFault
+from splitbrain.harness.faults.plan import NemesisError, PlannedFault
 from splitbrain.harness.faults.plan_text import format_plan, measure_time_limit
 from splitbrain.harness.faults.timeline import find_last_heal_time_ns, list_effective_faults
 from splitbrain.harness.history import History
@@ -32,6 +32,7 @@ from splitbrain.harness.kept.needs import list_labels_before, split_label
 from splitbrain.harness.options.rerun import build_rerun_command
 from splitbrain.harness.records.spec import Spec
 from splitbrain.harness.records.standings import CrossCheck
+from splitbrain.harness.run.control import remove_faults
 from splitbrain.harness.store import Results, TestRecord, ownership
 from splitbrain.harness.store.chosen_load import adopt_chosen_load
 
@@ -118,7 +119,7 @@ def _rerun_for_verdict(rerun: Rerun, record: TestRecord) -> JudgedRun:
     again = rerun(record)
     if judge_rerun(again.results.outcome, has_key=again.results.is_red) == "no verdict":
         with suppress(NoRerun):
-            return rerun(_copy_with_plan(replace(record, seed=record.seed + 1), record.plan))
+            return rerun(renew_record(replace(record, seed=record.seed + 1)))
     return again
 
 
@@ -149,24 +150,23 @@ def _build_record(run: JudgedRun, needs: Collection[str], others: Collection[str
     if plan.mixture:
         kinds = dict.fromkeys(fault.kind for fault in list_effective_faults(run.history))
         plan = replace(plan, mixture="", faults=tuple(PlannedFault(kind, is_optional=True) for kind in kinds))
-    rest = remove_faults(plan, needs, record, others)
+    rest = remove_needed_faults(plan, needs, record, others)
     if others and not rest.is_empty and rest != record.plan:
         with suppress(NemesisError):
-            alone = _copy_with_plan(record, rest)
+            moment = record.moment if rest.moment else ""
+            alone = renew_record(replace(record, nemesis=format_plan(rest), moment=moment, plan_file=None))
             assembly.build_test(alone)
             return alone
     seconds = measure_time_limit(record.nemesis, record.time_limit, find_last_heal_time_ns(run.history))
-    calm = replace(record, time_limit=seconds, interval=None, fault_duration=None, upgrade_to=[])
-    return _copy_with_plan(calm, FaultPlan())
+    return renew_record(remove_faults(record, seconds))
 
 
-def _copy_with_plan(record: TestRecord, plan: FaultPlan) -> TestRecord:
-    moment = record.moment if plan.moment else ""
-    record = replace(record, nemesis=format_plan(plan), moment=moment, plan_file=None)
+def renew_record(record: TestRecord, command_prefix: Sequence[str] | None = None) -> TestRecord:
+    """Return the record of a run that starts now, after some of its options were changed."""
     spec = Spec(**{name: getattr(record, name) for name in Spec.__struct_fields__})
     return replace(
         record,
         name=assembly.new_test_record(spec).name,
         started=store.format_current_time(),
-        command=build_rerun_command(spec),
+        command=build_rerun_command(spec, command_prefix),
     )

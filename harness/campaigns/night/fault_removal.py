@@ -23,7 +23,7 @@ def may_meet_need(plan: FaultPlan, need: str, roles: Roles) -> bool:
     )
 
 
-def remove_faults(
+def remove_needed_faults(
     plan: FaultPlan, needs: Collection[str], record: TestRecord, wanted: Collection[str] = ()
 ) -> FaultPlan:
     """Return the plan without anything that may meet one of the needs. It must not be a mixture.

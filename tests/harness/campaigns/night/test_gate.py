@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from splitbrain.harness.campaigns.night import plan
 from splitbrain.harness.campaigns.night.context import TrialContext
 from splitbrain.harness.campaigns.night.cross_check import JudgedRun, NoRerun, cross_check
-from splitbrain.harness.campaigns.night.fault_removal import remove_faults
+from splitbrain.harness.campaigns.night.fault_removal import remove_needed_faults
 from splitbrain.harness.campaigns.night.gate import Gate
 from splitbrain.harness.campaigns.night.runs import EntryRuns
 from splitbrain.harness.campaigns.night.work import EntryJob, EntryRunner
@@ -140,7 +140,7 @@ def test_the_faults_of_a_recording_that_passed_excuse_no_image(crash, status):
 def test_a_plan_loses_only_what_the_failure_needs(given, need, rest):
     roles = Roles({"db": ("db",), "worker": ("worker-1", "worker-2")}, has_majority=False)
     record = replace(build_record("none"), roles=roles, nodes=["db", "worker-1", "worker-2"])
-    assert format_plan(remove_faults(parse_plan(given), [need], record)) == rest
+    assert format_plan(remove_needed_faults(parse_plan(given), [need], record)) == rest
 
 
 @pytest.mark.parametrize(("status", "known"), [("open", []), ("new", ["lost-write"])])
