@@ -1,21 +1,12 @@
-"""Decides which reruns confirm a failure, and how their results count. It runs nothing, and has no clock.
+"""Says how the results of a failure's reruns count.
 
-A driver asks what is due, runs that within its own budget, and reports the result. A parallel driver also
-says what is running.
-
-Rules
------
-1. A rerun without a verdict uses up an attempt, and counts neither for nor against the failure.
-2. Until a rerun shows the failure, the first candidates are due. Then only those smaller than the best are.
-3. The best candidate is the first that has failed with the fewest faults. A pass rules nothing out.
-4. Candidates take turns, and none runs twice at once, because one failure is enough to choose it.
+A rerun without a verdict uses up an attempt, and counts neither for nor against the failure.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Generic, Literal, Protocol, TypeVar
+from typing import Literal
 
 from splitbrain.harness.records.world_traits import get_built_in_traits
 from splitbrain.harness.store import FAILED, KEPT, Outcome
@@ -96,56 +87,3 @@ class Repetition:
     @property
     def failures(self) -> int:
         return self.results.count("failed")
-
-
-class Candidate(Protocol):
-    """A way to rerun a failure with some of its faults. Equal candidates share their attempts."""
-
-    @property
-    def faults(self) -> Collection[object]: ...
-
-    @property
-    def attempts_max(self) -> int: ...
-
-
-AnyCandidate = TypeVar("AnyCandidate", bound=Candidate)
-
-
-@dataclass
-class Narrowing(Generic[AnyCandidate]):
-    """The search for the fewest faults with which a failure repeats."""
-
-    first: Sequence[AnyCandidate]
-    """What to try until a rerun fails, the most promising first."""
-    list_smaller: Callable[[AnyCandidate], Iterable[AnyCandidate]] = lambda failed: ()
-    """Returns what to try after a candidate has failed."""
-    best: AnyCandidate | None = None
-    measure: Callable[[AnyCandidate], tuple[int, ...]] = lambda candidate: (len(candidate.faults),)
-    """Returns a candidate's size."""
-    _ended: list[tuple[AnyCandidate, RerunResult]] = field(default_factory=list)
-
-    def iter_due(self, running: Collection[AnyCandidate] = ()) -> Iterator[AnyCandidate]:
-        """Yield the candidates that may start now, in the order of their turns."""
-        tried = []
-        for candidate in self.first if self.best is None else self.list_smaller(self.best):
-            attempts = self._count(candidate).attempts
-            if candidate in running or attempts >= candidate.attempts_max:
-                continue
-            if attempts:
-                tried.append(candidate)
-            else:
-                yield candidate  # at once, because building the others may be slow
-        yield from sorted(tried, key=lambda candidate: self._count(candidate).attempts)
-
-    def learn(self, candidate: AnyCandidate, result: RerunResult) -> None:
-        self._ended.append((candidate, result))
-        if result == "failed" and (self.best is None or self.measure(candidate) < self.measure(self.best)):
-            self.best = candidate
-
-    def list_passed(self) -> list[AnyCandidate]:
-        """Return the candidates that came to a verdict, and never showed the failure."""
-        counts = ((candidate, self._count(candidate)) for candidate, _ in self._ended)
-        return [candidate for candidate, count in counts if count.runs and not count.failures]
-
-    def _count(self, candidate: AnyCandidate) -> Repetition:
-        return Repetition([result for other, result in self._ended if other == candidate])

@@ -14,9 +14,9 @@ from benchmarks.known_bugs.hunts import SPLITBRAIN, HuntError
 from benchmarks.known_bugs.results import Shrunk
 from benchmarks.known_bugs.rows import Row
 from splitbrain.harness import store
-from splitbrain.harness.campaigns.shrinking.candidates import get_script
 from splitbrain.harness.campaigns.shrinking.script_extraction import list_symptom_keys
 from splitbrain.harness.campaigns.shrinking.script_formatting import format_script
+from splitbrain.harness.campaigns.shrinking.steps import get_script
 from splitbrain.harness.cli.scripts import NOT_REPRODUCED
 from splitbrain.harness.scenarios import scenario
 

@@ -19,12 +19,17 @@ from pathlib import Path
 
 from splitbrain.harness import portable, store
 from splitbrain.harness.campaigns.keeping import writing
-from splitbrain.harness.campaigns.keeping.candidates import NoScript, build_candidates, fit_to_age
+from splitbrain.harness.campaigns.keeping.candidates import (
+    NoScript,
+    build_candidates,
+    fit_to_age,
+    get_experiment,
+)
 from splitbrain.harness.campaigns.keeping.experiments import Experiment, check_trust, read_experiment
 from splitbrain.harness.campaigns.keeping.images import ImageExperiment
 from splitbrain.harness.campaigns.keeping.problem import Problem, read_problem
 from splitbrain.harness.campaigns.keeping.proving import count_proof_runs
-from splitbrain.harness.campaigns.keeping.search import RouteSearch
+from splitbrain.harness.campaigns.keeping.reruns import rerun_problem
 from splitbrain.harness.campaigns.keeping.strays import find_strays, open_rerun_store
 from splitbrain.harness.campaigns.shrinking.script_runs import compute_default_parallelism
 from splitbrain.harness.cli._output import (
@@ -165,18 +170,17 @@ def _rerun(
     except NoScript as error:
         print_error(f"warning: the entry gets no scenario, because {error}.")
         return None, (0, 0), {}
+    whole = candidates.whole[0]
     if not options.trust:
-        experiments: list[Experiment] = [*candidates.whole]
-        if (short := candidates.build(frozenset(candidates.suspects))) is not None:
-            experiments.append(short)
-        for experiment in experiments:
-            check_trust(experiment, problem.directory / "test.json")
-    _warn_about_contents(candidates.whole[0])
+        for candidate in filter(None, (*candidates.whole, whole.select(whole.faults))):
+            check_trust(get_experiment(candidate), problem.directory / "test.json")
+    _warn_about_contents(get_experiment(whole))
     began, jobs = time.monotonic(), options.jobs or compute_default_parallelism()
     runs = min(options.runs or max(_RUNS_MIN, round(options.budget / _SECONDS_PER_RUN)), RUNS_MAX)
-    search = RouteSearch(
-        problem, candidates, lambda line: print_error(f"{time.monotonic() - began:5.0f} s  {line}")
-    )
+
+    def say(line: str) -> None:
+        print_error(f"{time.monotonic() - began:5.0f} s  {line}")
+
     print_error(f"Rerunning for about {options.budget:g} s, {jobs} at a time: {format_title(problem.key)}")
     strays: dict[str, Observation] = {}
     try:
@@ -185,14 +189,14 @@ def _rerun(
             # As in a proof, a long wait tells late work from lost work.
             closing(ExperimentPool(root, jobs, is_known=False, budget=options.budget)) as pool,
         ):
-            search.run(pool, options.budget, runs)
-            strays.update(find_strays(problem, entries, search.observations))
+            experiment, repeats, seen = rerun_problem(problem, candidates, pool, options.budget, runs, say)
+            strays.update(find_strays(problem, entries, seen))
     except KeyboardInterrupt:
         raise CommandError("stopped by Ctrl-C; nothing was kept", INTERRUPTED) from None
-    for note in describe_undecided(search.observations):
+    for note in describe_undecided(seen):
         for line in f"note: {note}".splitlines():  # a failed set-up quotes the node's log
             print_error(line)
-    return search.experiment, search.repeats, strays
+    return experiment, repeats, strays
 
 
 def describe_undecided(observations: Sequence[Observation]) -> list[str]:

@@ -13,14 +13,13 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from splitbrain.harness import store
-from splitbrain.harness.campaigns.shrinking.candidates import get_script
 from splitbrain.harness.campaigns.shrinking.repeat_records import (
     RepeatedFailure,
     identify_fault_set,
     is_in_store,
 )
 from splitbrain.harness.campaigns.shrinking.script_runs import ScriptRun
-from splitbrain.harness.campaigns.shrinking.search import ScriptSearch
+from splitbrain.harness.campaigns.shrinking.steps import get_script
 from splitbrain.harness.cli._output import print_error, print_lines
 from splitbrain.harness.faults.timeline import list_effective_faults
 from splitbrain.harness.history import History
@@ -69,12 +68,14 @@ def _is_about(failure: RepeatedFailure, symptom: str) -> bool:
         return failure.record.symptom == translate_name(symptom)
 
 
-def record_search(failure: RepeatedFailure, search: ScriptSearch) -> None:
-    """Add the trials of a search, whose runner must still be open."""
-    if judged := [one for one in search.trials if one.result != "no verdict"]:
-        failure.record = replace(failure.record, is_out_of_time=not search.is_finished)
+def record_search(
+    failure: RepeatedFailure, runs: Sequence[tuple[Scenario, Path | None]], is_finished: bool
+) -> None:
+    """Add the reruns of a search that had a verdict, as in `RepeatedFailure.add_runs`."""
+    if runs:
+        failure.record = replace(failure.record, is_out_of_time=not is_finished)
         with _warn_on_error():
-            failure.add_runs((one.scenario, one.directory) for one in judged)
+            failure.add_runs(runs)
 
 
 def record_replay(file: Path, script: Scenario, runs: Sequence[ScriptRun]) -> None:

@@ -9,11 +9,12 @@ import argparse
 import itertools
 import re
 import shlex
+import shutil
 import sys
 import time
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
-from contextlib import closing, suppress
+from contextlib import suppress
 from functools import partial
 from itertools import chain
 from pathlib import Path
@@ -26,7 +27,9 @@ from splitbrain.harness.campaigns.index.failures import format_duration
 from splitbrain.harness.campaigns.keeping.changes import apply_agent_and_settings as apply_agent_and_settings
 from splitbrain.harness.campaigns.night.plan import PlanError, parse_duration
 from splitbrain.harness.campaigns.night.trial import delete_node_data
-from splitbrain.harness.campaigns.shrinking import candidates, script_extraction
+from splitbrain.harness.campaigns.shrinking import reliability, script_extraction
+from splitbrain.harness.campaigns.shrinking.candidates import Candidate, adopt_script
+from splitbrain.harness.campaigns.shrinking.parallel import run_search
 from splitbrain.harness.campaigns.shrinking.repeat_records import RepeatedFailure, identify_fault_set
 from splitbrain.harness.campaigns.shrinking.script_formatting import (
     format_script,
@@ -34,31 +37,25 @@ from splitbrain.harness.campaigns.shrinking.script_formatting import (
 )
 from splitbrain.harness.campaigns.shrinking.script_injection import build_script_test
 from splitbrain.harness.campaigns.shrinking.script_runs import (
-    ParallelTrialRunner,
+    REPLAY_SECONDS,
     ScriptRun,
-    can_inject_script_faults,
     compute_default_parallelism,
+    open_scratch_pool,
     repeat_script,
 )
-from splitbrain.harness.campaigns.shrinking.search import (
-    REPLAY_SECONDS,
-    ScriptSearch,
-    TrialResult,
-    TrialsCannotRun,
-    run_search,
-)
+from splitbrain.harness.campaigns.shrinking.search import Search
+from splitbrain.harness.campaigns.shrinking.steps import copy_with_counts, copy_with_steps, get_script
 from splitbrain.harness.cli import _repeats
-from splitbrain.harness.cli._output import (
-    INTERRUPTED,
-    print_error,
-    print_lines,
-)
+from splitbrain.harness.cli._output import INTERRUPTED, print_error, print_lines
+from splitbrain.harness.confirmation import RerunsCannotStart
 from splitbrain.harness.execution import MissingDependency, find_missing_run_dependency
+from splitbrain.harness.execution.pool import ExperimentPool, Observation
 from splitbrain.harness.faults.operations import SCRIPT
 from splitbrain.harness.history import History
 from splitbrain.harness.options import WrongOption
 from splitbrain.harness.portable import read_runnable_record
 from splitbrain.harness.records.failure_kinds import format_title
+from splitbrain.harness.records.run import FailureRecord
 from splitbrain.harness.records.spec import BaseSpec
 from splitbrain.harness.report.embedded_run import is_restored
 from splitbrain.harness.report.formatting import pluralize
@@ -141,12 +138,8 @@ def shrink_to_script(options: argparse.Namespace, source: Path) -> int:
     `source` is the directory of a failed run, or the file of an earlier fault script.
     """
     budget = parse_budget(options, BUDGET_SECONDS)
-    first = (
-        _build_scripts_from_failed_run(options, source)
-        if source.is_dir()
-        else _load_script_with_variants(options, source)
-    )
-    symptom = candidates.get_script(first[0]).symptom
+    first = _list_first_scripts(options, source) if source.is_dir() else [_read_script(options, source)]
+    symptom = get_script(first[0].scenario).symptom
     failure = _repeats.open_failure(source, symptom)
     confirmed = _read_confirmed_script(options, failure) if failure and source.is_dir() else None
     first = [confirmed, *first] if confirmed else first
@@ -155,51 +148,49 @@ def shrink_to_script(options: argparse.Namespace, source: Path) -> int:
     )
     if not out.parent.is_dir():
         raise WrongOption(f"{out}: there is no directory {out.parent}")
-    search, jobs = (
-        ScriptSearch(first, can_inject_script_faults),
-        options.jobs or compute_default_parallelism(),
-    )
-    progress, code = _SearchProgressReporter(search, out), 0
+    search = reliability.create_search(first, budget, options.runs)
+    jobs, code, seen = options.jobs or compute_default_parallelism(), 0, list[Observation]()
+    script = first[0].scenario
     for known in failure.record.sets if failure else ():
-        if known.failures and known.key == identify_fault_set(first[0]).key:
-            search.add_earlier_runs(first[0], known.runs, known.failures)
+        if known.failures and known.key == identify_fault_set(script).key:
+            for number in range(known.runs):
+                search.add_result(first[0], "failed" if number < known.failures else "passed")
             counts = f"{known.failures} of {pluralize(known.runs, 'run')}"
-            print_error(f"Continuing from a scenario that failed in {counts}: {first[0].describe_size()}")
+            print_error(f"Continuing from a scenario that failed in {counts}: {script.describe_size()}")
     try:
-        with closing(ParallelTrialRunner(jobs, out.parent, follows_load=not options.jobs)) as runner:
-            title = format_title(symptom)
+        with open_scratch_pool(jobs, out.parent, follows_load=not options.jobs) as pool:
             most = jobs if options.jobs else f"at most {jobs}"
-            print_error(f"Shrinking for up to {format_duration(budget)}, {most} at a time: {title}")
+            print_error(
+                f"Shrinking for up to {format_duration(budget)}, {most} at a time: {format_title(symptom)}"
+            )
             print_error(f"The best scenario so far is kept in {out}. Ctrl-C stops the search.")
-            try:
-                run_search(search, runner, budget, progress.on_trials_finished, options.runs)
-            finally:
-                if failure is not None:
-                    _repeats.record_search(failure, search)
-    except TrialsCannotRun as error:
+            _run_trials(search, pool, out, failure, seen)
+    except RerunsCannotStart as error:
         print_error(f"splitbrain shrink: {error}")
         if jobs > 1:
             print_error("If the machine is too busy for several clusters, try --jobs=1.")
         return store.EXIT_CODES["setup failed"]
     except KeyboardInterrupt:
         code = INTERRUPTED
-    for other, count in Counter(trial.other for trial in search.trials if trial.other).most_common(3):
-        print_lines(f"note: {count} of {len(search.trials)} trials showed instead: {other}")
-    if search.best is None or not any(trial.has_symptom for trial in search.trials):
-        what, advice, status = _explain_fruitless_search(search.trials, jobs)
+    others = (one for one in seen if not one.has_symptom and one.outcome not in store.KEPT)
+    titles = Counter(next(map(format_title, one.labels), one.summary) for one in others)
+    for other, count in titles.most_common(3):
+        print_lines(f"note: {count} of {len(seen)} trials showed instead: {other}")
+    if (best := _get_best_script(search)) is None or all(one.result != "failed" for one in search.reruns):
+        what, advice = _explain_fruitless_search(seen, jobs)
         print_error(f"splitbrain shrink: {what}; {'stopped by Ctrl-C' if code else advice}")
-        if search.best is not None:
-            _save_script(search.best.scenario_with_trial_counts, out)
+        if best is not None:
+            _save_script(best, out)
             print_lines(f"the scenario that failed before: {out}")
-        return code or status
-    print_lines(format_script(search.best.scenario_with_trial_counts))
-    _save_script(search.best.scenario_with_trial_counts, out)
+        return code or NOT_REPRODUCED
+    print_lines(format_script(best))
+    _save_script(best, out)
     print_lines(f"scenario: {out}\ntest: {_get_generated_test_path(out)}")
     print_lines(f"for its report: {shlex.join(_build_follow_up_command('replay', options, out))}")
     if failure is not None:
         _repeats.print_result(failure)
-    is_cut_short = not search.is_finished and len(candidates.get_script(search.best.scenario).faults) > 1
-    doubts = ["a replay may miss the failure"] * (not search.is_best_script_reliable())
+    is_cut_short = not search.is_finished and len(get_script(best).faults) > 1
+    doubts = ["a replay may miss the failure"] * (not reliability.is_reliable(search))
     doubts += ["the budget was too short to judge whether fewer faults are enough"] * is_cut_short
     if code or doubts:
         why = "stopped by Ctrl-C" if code else ", and ".join(doubts)
@@ -207,26 +198,69 @@ def shrink_to_script(options: argparse.Namespace, source: Path) -> int:
     return code
 
 
-def _explain_fruitless_search(trials: Sequence[TrialResult], jobs: int) -> tuple[str, str, int]:
-    """Return what happened in a search that never saw the failure, what to try next, and the exit code."""
-    judged = sum(trial.result != "no verdict" for trial in trials)
+def _run_trials(
+    search: Search, pool: ExperimentPool, out: Path, failure: RepeatedFailure | None, seen: list[Observation]
+) -> None:
+    """Add to `seen` and to the failure's record. Save and print the best script whenever it changes."""
+    began = printed = time.monotonic()
+    saved, judged = None, list[tuple[Scenario, Path | None]]()
+    try:
+        for ended in run_search(search, pool, lambda one: one.has_symptom):
+            for rerun, one in ended:
+                seen.append(one)
+                script = rerun.candidate.scenario
+                if one.directory and not (rerun.result == "failed" and _may_be_smallest(script, judged)):
+                    shutil.rmtree(one.directory, ignore_errors=True)
+                if rerun.result != "no verdict":
+                    judged.append((script, one.directory if rerun.result == "failed" else None))
+            best = _get_best_script(search)
+            if best == saved and time.monotonic() - printed < _SILENCE_SECONDS_MAX:
+                continue
+            saved, printed, state = best, time.monotonic(), "no failure yet"
+            if best is not None:
+                with suppress(OSError):  # reported at the end
+                    _save_script(best, out)
+                size = f"{best.describe_size()}, {best.time_limit:g} s at {best.rate:g} Hz"
+                state = f"best: {size}; failed in {get_script(best).failures} of {get_script(best).runs} runs"
+            print_error(f"{format_duration(printed - began):>6} {len(seen):4} trials  {state}")
+    finally:
+        if failure is not None:
+            _repeats.record_search(failure, judged, search.is_finished)
+
+
+def _may_be_smallest(script: Scenario, earlier: Iterable[tuple[Scenario, Path | None]]) -> bool:
+    """Return whether a failed run is the first of its script, and none has failed with fewer faults."""
+    size = len(get_script(script).faults)
+    return all(
+        other != script and len(get_script(other).faults) >= size for other, failed in earlier if failed
+    )
+
+
+def _get_best_script(search: Search) -> Scenario | None:
+    if search.best is None:
+        return None
+    results = search.count(search.best)
+    return copy_with_counts(search.best.scenario, results.failures, results.runs)
+
+
+def _explain_fruitless_search(trials: Sequence[Observation], jobs: int) -> tuple[str, str]:
+    """Return what happened in a search that never saw the failure, and what to try next."""
+    judged = sum(trial.has_verdict for trial in trials)
     fewer = "try --jobs=1, and a larger --budget" if jobs > 1 else "try a larger --budget"
     if judged:
         what = f"the failure did not return in {judged} trials"
         if 2 * judged > len(trials):
             is_short = judged < _TRIALS_TO_JUDGE
             why = "the budget was too short to judge" if is_short else "it is fixed, or rare"
-            return what, f"{why}: try a larger --budget", NOT_REPRODUCED
-        return f"{what}, and {len(trials) - judged} had no verdict", fewer, NOT_REPRODUCED
+            return what, f"{why}: try a larger --budget"
+        return f"{what}, and {len(trials) - judged} had no verdict", fewer
     what = "no trial ran to a verdict, so nothing is known about the failure"
     if not trials:
-        return what, f"the budget was too short to judge: {fewer}", NOT_REPRODUCED
-    advice = "the machine may be too busy: try --jobs=1" if jobs > 1 else "the notes above say why"
-    has_started = any(trial.has_started for trial in trials)
-    return what, advice, NOT_REPRODUCED if has_started else store.EXIT_CODES["setup failed"]
+        return what, f"the budget was too short to judge: {fewer}"
+    return what, "the machine may be too busy: try --jobs=1" if jobs > 1 else "the notes above say why"
 
 
-def _read_confirmed_script(options: argparse.Namespace, failure: RepeatedFailure) -> Scenario | None:
+def _read_confirmed_script(options: argparse.Namespace, failure: RepeatedFailure) -> Candidate | None:
     """Return the smallest script with which the failure has repeated, if its run still exists."""
     if failure.smallest is None or not (path := failure.smallest / night.FAULT_SCRIPT).exists():
         return None
@@ -236,23 +270,22 @@ def _read_confirmed_script(options: argparse.Namespace, failure: RepeatedFailure
     if not options.trust:
         scenario.check_trust(confirmed, path)
     script = msgspec.structs.replace(confirmed.script, symptom=failure.record.symptom, runs=0, failures=0)
-    return msgspec.structs.replace(confirmed, script=script)
+    return adopt_script(msgspec.structs.replace(confirmed, script=script))
 
 
-def _load_script_with_variants(options: argparse.Namespace, path: Path) -> list[Scenario]:
-    """Read the fault script in `path`, and return the scripts to try first: that script and its variants."""
+def _read_script(options: argparse.Namespace, path: Path) -> Candidate:
     script = scenario.read(path)
     if not options.trust:
         scenario.check_trust(script, path)
     require_secrets(script, path)
-    recorded = candidates.get_script(script)
-    _choose_symptom(options.symptom, [recorded.symptom], path, {})
-    script = msgspec.structs.replace(script, script=msgspec.structs.replace(recorded, runs=0, failures=0))
+    _choose_symptom(options.symptom, [get_script(script).symptom], path, {})
     _require_dependencies(script)
-    return [script, *chain.from_iterable(candidates.list_script_variants(script).values())]
+    candidate = adopt_script(copy_with_counts(script, 0, 0))
+    assert candidate is not None  # reading has validated it
+    return candidate
 
 
-def _build_scripts_from_failed_run(options: argparse.Namespace, directory: Path) -> list[Scenario]:
+def _list_first_scripts(options: argparse.Namespace, directory: Path) -> list[Candidate]:
     """Read the failed run in `directory`, and return the scripts to try first, built from its faults."""
     record, results = read_runnable_record(directory), store.read_results(directory)
     symptoms = script_extraction.list_symptom_keys(results)
@@ -281,14 +314,15 @@ def _build_scripts_from_failed_run(options: argparse.Namespace, directory: Path)
     symptom = matching[0] if matching else _choose_symptom(options.symptom, symptoms, directory, names)
     history = History.read(paths.require_safe_path(directory / "history.jsonl"))
     base, recorded = script_extraction.extract_script(record, history, symptom, directory)
-    whole = candidates.copy_with_steps(base, [one.step for one in recorded])
+    whole = copy_with_steps(base, [one.step for one in recorded])
     scenario.validate(whole, directory)
     if not options.trust:
         scenario.check_trust(whole, directory / "test.json")
     _require_dependencies(whole)
-    return candidates.list_initial_candidate_scripts(
-        base, recorded, script_extraction.find_first_anomaly_window(history, results, symptom)
-    )
+    end = int(history.time[-1]) / 1e9 if len(history) else 0.0
+    at, seen = script_extraction.find_first_anomaly_window(history, results, symptom) or (end, end)
+    failure = FailureRecord(symptom=symptom, evidence="", at=at, seen=seen)
+    return reliability.list_first_scripts(base, recorded, failure)
 
 
 def _choose_symptom(
@@ -314,36 +348,6 @@ def _save_script(script: Scenario, out: Path) -> None:
     test = _get_generated_test_path(out)
     paths.write_atomically(test, format_script_as_pytest_test(script, test).encode())
     marking.hide_from_pytest(test.parent)
-
-
-class _SearchProgressReporter:
-    """A progress reporter for the search for a fault script.
-
-    It prints a line and saves the best script whenever that script or its trial counts change, and also after
-    a long silence.
-    """
-
-    def __init__(self, search: ScriptSearch, out: Path) -> None:
-        self._search = search
-        self._out = out
-        self._began = self._printed = time.monotonic()
-        self._saved: Scenario | None = None
-
-    def on_trials_finished(self, ended: Sequence[TrialResult]) -> None:
-        best = None if self._search.best is None else self._search.best.scenario_with_trial_counts
-        if best == self._saved and time.monotonic() - self._printed < _SILENCE_SECONDS_MAX:
-            return
-        state = "no failure yet"
-        if best is not None:
-            with suppress(OSError):  # reported at the end
-                _save_script(best, self._out)
-            script = candidates.get_script(best)
-            size = f"{best.describe_size()}, {best.time_limit:g} s at {best.rate:g} Hz"
-            state = f"best: {size}; failed in {script.failures} of {script.runs} runs"
-        self._saved, self._printed = best, time.monotonic()
-        print_error(
-            f"{format_duration(self._printed - self._began):>6} {len(self._search.trials):4} trials  {state}"
-        )
 
 
 # --- splitbrain replay --------------------------------------------------------------------------------------
@@ -394,7 +398,7 @@ def replay_script(options: argparse.Namespace, script: Scenario, world: str) -> 
         write_results_and_report(shown.directory, shown.results)
     _repeats.record_replay(Path(options.scenario), script, runs)
     index.update_or_print_error(options.store, sys.stderr)
-    symptom, seconds = format_title(candidates.get_script(script).symptom), time.monotonic() - began
+    symptom, seconds = format_title(get_script(script).symptom), time.monotonic() - began
     if shown.has_symptom:
         _repeats.print_issue_path(shown.directory)
         print_lines(f"the failure returned after {seconds:.0f} s: {symptom}")

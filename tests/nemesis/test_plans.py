@@ -8,10 +8,10 @@ import pytest
 from msgspec.structs import replace
 
 from splitbrain.harness import assembly, cli
-from splitbrain.harness.campaigns.shrinking.candidates import select_fault_steps
 from splitbrain.harness.campaigns.shrinking.script_extraction import extract_fault_script_steps
 from splitbrain.harness.campaigns.shrinking.script_injection import build_script_test
 from splitbrain.harness.campaigns.shrinking.shrink import shrink
+from splitbrain.harness.campaigns.shrinking.steps import select_fault_steps
 from splitbrain.harness.faults.kinds.record import PLANNED_FAULT
 from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.faults.timeline import list_injected_faults

@@ -7,9 +7,9 @@ import msgspec
 import pytest
 
 from splitbrain.harness import assembly
-from splitbrain.harness.campaigns.shrinking.candidates import select_fault_steps
 from splitbrain.harness.campaigns.shrinking.script_extraction import extract_fault_script_steps
 from splitbrain.harness.campaigns.shrinking.script_injection import build_script_test
+from splitbrain.harness.campaigns.shrinking.steps import select_fault_steps
 from splitbrain.harness.faults.kinds.record import START_DELAY
 from splitbrain.harness.history import History
 from splitbrain.harness.records.spec import Spec

@@ -1,8 +1,12 @@
-"""Builds the experiments that may repeat a problem, each with some of the faults of its run."""
+"""Builds the candidates of the search for what a problem needs.
+
+An entry names the labels of faults, such as "kill@db". So each suspect of this search is one label, and
+stands for all the run's faults that have it.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from functools import cache
 from pathlib import Path
@@ -15,21 +19,27 @@ from splitbrain.harness.campaigns.keeping.images import ImageExperiment
 from splitbrain.harness.campaigns.keeping.lead_time import add_lead_time, estimate_age_seconds
 from splitbrain.harness.campaigns.keeping.problem import Problem
 from splitbrain.harness.campaigns.night import causes
-from splitbrain.harness.campaigns.shrinking.idle_faults import name_step, remove_idle_faults
-from splitbrain.harness.campaigns.shrinking.narrowing import Suspect, Suspects
+from splitbrain.harness.campaigns.shrinking.candidates import (
+    Builder,
+    Candidate,
+    ScriptBuilder,
+    SimulationBuilder,
+    is_valid,
+)
+from splitbrain.harness.campaigns.shrinking.idle_faults import remove_idle_faults
 from splitbrain.harness.campaigns.shrinking.script_extraction import extract_script
-from splitbrain.harness.campaigns.shrinking.subsets import RerunBuilder, ScriptBuilder, SimulationBuilder
+from splitbrain.harness.campaigns.shrinking.suspects import Suspect, Suspects
 from splitbrain.harness.execution.pool import Labels
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
 from splitbrain.harness.faults.operations import is_fault_start, parse_fault_name
 from splitbrain.harness.faults.plan import FaultPlan
 from splitbrain.harness.faults.plan_text import format_plan
 from splitbrain.harness.history import History
-from splitbrain.harness.kept.needs import label_planned_fault, label_step, may_match
+from splitbrain.harness.kept.needs import label_planned_fault, label_step, may_match, split_label
 from splitbrain.harness.records.options import Roles
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.scenarios.fault_script import ScriptStep
-from splitbrain.harness.scenarios.scenario import BrokenScenario, Scenario
+from splitbrain.harness.scenarios.scenario import Scenario
 from splitbrain.harness.store import night, paths, redaction
 from splitbrain.harness.store.run_directory import CRASH_IMAGE
 from splitbrain.harness.worlds.catalogue import get_world_traits
@@ -44,18 +54,14 @@ class NoScript(Exception):
 
 @dataclass(frozen=True)
 class Candidates:
-    """The experiments for one problem."""
+    """The candidates for one problem."""
 
-    whole: list[Experiment]
+    whole: list[Candidate]
     """Those that need no guess about which faults matter, the most promising first."""
     has_failed: bool
     """Whether the first of them has already shown the problem."""
-    suspects: list[str]
-    """The labels of the faults that can be left out, the most likely cause first."""
-    build: Callable[[Labels], Experiment | None]
-    """Returns an experiment with only these of the `suspects`, if there is one."""
     constant: Labels = frozenset()
-    """The labels that every experiment has besides: those of an image's crash."""
+    """The labels that every candidate has besides: those of an image's crash."""
 
 
 def build_candidates(problem: Problem) -> Candidates:
@@ -80,19 +86,14 @@ def build_candidates(problem: Problem) -> Candidates:
     base, recorded = extract_script(record, history, problem.key, directory)
     failed = _read_scenario(directory / night.FAULT_SCRIPT, problem.key)
     if failed is not None:
-        script = ScriptExperiment(failed)
-        idle = script.observe(directory, store.read_results(directory)).idle[problem.key]
-        failed = (trim_script(script, idle, problem) or script).spec
-    return _build_for_scripts(ScriptBuilder(base, recorded, failure, None), failed, problem, failure.seen)
+        idle = ScriptExperiment(failed).observe(directory, store.read_results(directory)).idle[problem.key]
+        failed = rest if idle and is_valid(rest := remove_idle_faults(failed, idle)) else failed
+    return _build_for_scripts(ScriptBuilder(base, recorded, failure), failed, problem, failure.seen)
 
 
-def trim_script(experiment: Experiment, idle: frozenset[str], problem: Problem) -> ScriptExperiment | None:
-    """Return a script without its `idle` faults, unless it would lack what the problem needs."""
-    if not (idle and isinstance(experiment, ScriptExperiment)):
-        return None
-    rest = remove_idle_faults(experiment.spec, idle)
-    is_enough = problem.is_provoked_by(_list_labels(rest, problem.record.roles))
-    return ScriptExperiment(rest) if is_enough and _is_valid(rest) else None
+def get_experiment(candidate: Candidate) -> Experiment:
+    assert isinstance(candidate.experiment, Experiment)
+    return candidate.experiment
 
 
 def fit_to_age(experiment: Experiment | None, age_seconds: float | None) -> Experiment | None:
@@ -100,13 +101,7 @@ def fit_to_age(experiment: Experiment | None, age_seconds: float | None) -> Expe
     if age_seconds is None or not isinstance(experiment, ScriptExperiment):
         return experiment
     longer = add_lead_time(experiment.spec, age_seconds)
-    return ScriptExperiment(longer) if _is_valid(longer) else experiment
-
-
-def count_distinct_faults(experiment: Experiment) -> int:
-    """Return how many faults of a script must each fire for a run to pass."""
-    script = experiment.spec.script if isinstance(experiment, ScriptExperiment) else None
-    return len({*map(name_step, script.faults)}) if script else 0
+    return ScriptExperiment(longer) if is_valid(longer) else experiment
 
 
 def select_nearest(
@@ -130,55 +125,59 @@ def _read_scenario(file: Path, key: str) -> Scenario | None:
     return msgspec.structs.replace(read, script=msgspec.structs.replace(read.script, symptom=key))
 
 
-def _build_for_scripts(
-    builder: RerunBuilder, failed: Scenario | None, problem: Problem, seen: float
-) -> Candidates:
-    roles = problem.record.roles
-    labels = {
-        fault: _list_labels(builder.build_rerun((fault,)).scenario, roles) for fault in builder.suspects
-    }
+def list_suspects(labels: Iterable[str], faults: Mapping[Suspect, Labels], problem: Problem) -> Suspects:
+    """Return a suspect for each label. Those with which alone a hunt's reruns have passed come last."""
+    return tuple(
+        Suspect(
+            0, label, names=frozenset(name for one in faults if label in faults[one] for name in one.names)
+        )
+        for label in sorted(labels, key=lambda label: split_label(label)[0] in problem.passed_alone)
+    )
 
+
+def _build_for_scripts(
+    builder: Builder, failed: Scenario | None, problem: Problem, seen: float
+) -> Candidates:
+    roles, losses = problem.record.roles, problem.list_losses()
+    age_seconds = estimate_age_seconds(losses, problem.list_needs())
+    labels = {fault: _list_labels(builder.build_scenario((fault,)), roles) for fault in builder.suspects}
+    ranked = dict.fromkeys(label for fault in builder.suspects for label in sorted(labels[fault]))
+    suspects = list_suspects((label for label in ranked if label in problem.labels), labels, problem)
     # Only a script loops. A simulation needs all its faults to keep its timing.
     counts = [_NEAREST, 1, None] if isinstance(builder, ScriptBuilder) else [None]
 
-    losses = problem.list_losses()
-    age_seconds = estimate_age_seconds(losses, problem.list_needs())
-
-    def prepare(script: Scenario) -> Experiment:
-        longer = add_lead_time(script, age_seconds) if losses else script
-        return ScriptExperiment(longer if _is_valid(longer) else script)
+    def adopt(script: Scenario, kept: Suspects = suspects) -> Candidate | None:
+        if not is_valid(script):
+            return None
+        if losses and is_valid(longer := add_lead_time(script, age_seconds)):
+            script = longer
+        seconds = script.wall_clock_seconds if script.script else 0.0
+        attempts = 1 if suspects and not kept else None
+        return Candidate(ScriptExperiment(script), kept, seconds, select, attempts_max=attempts)
 
     @cache
-    def build(kept: Labels, count: int | None = counts[0]) -> Experiment | None:
-        faults = select_nearest(labels, kept, seen, count)
-        built = builder.build_rerun(faults).scenario
-        assert built is not None
+    def select(kept: Suspects, count: int | None = counts[0]) -> Candidate | None:
+        wanted = frozenset(suspect.kind for suspect in kept)
+        built = builder.build_scenario(select_nearest(labels, wanted, seen, count))
         if built.script is not None:
-            steps = [_spare_other_services(step, kept, roles) for step in built.script.steps]
-            built = msgspec.structs.replace(
-                built,
-                script=msgspec.structs.replace(built.script, steps=steps),
-                time_limit=built.time_limit if faults else problem.record.time_limit,
-            )
-        return prepare(built) if _is_valid(built) else None
+            steps = [_spare_other_services(step, wanted, roles) for step in built.script.steps]
+            built = msgspec.structs.replace(built, script=msgspec.structs.replace(built.script, steps=steps))
+        return adopt(built, kept)
 
-    reruns = sorted(builder.list_first_reruns(), key=lambda rerun: -len(rerun.faults))
-    scripts = [failed] if failed else [rerun.scenario for rerun in reruns]
-    if not failed and problem.labels and not _is_valid(builder.build_rerun(builder.suspects).scenario):
+    if failed:
+        whole = [adopt(failed)]
+    elif problem.labels and not is_valid(builder.build_scenario(builder.suspects)):
         raise NoScript("a scenario can have only the built-in faults")
-    ranked = dict.fromkeys(label for fault in builder.suspects for label in sorted(labels[fault]))
-    suspects = [label for label in ranked if label in problem.labels]
-    whole = [prepare(script) for script in scripts if script and _is_valid(script)]
-    if not failed:
-        short = [script for count in counts if (script := build(frozenset(suspects), count))]
-        whole = [script for position, script in enumerate(short) if script not in short[:position]] + whole
-    if not whole:
+    else:
+        others = sorted(builder.list_first(), key=lambda one: -len(one.faults))
+        whole = [select(suspects, count) for count in counts]
+        whole += [adopt(one.scenario) for one in others if one.experiment]
+    if not any(whole):
         raise NoScript("no valid scenario has the run's options and faults")
-    return Candidates(whole, failed is not None, suspects, build)
+    return Candidates([*filter(None, whole)], failed is not None)
 
 
-def _list_labels(script: Scenario | None, roles: Roles) -> Labels:
-    assert script is not None
+def _list_labels(script: Scenario, roles: Roles) -> Labels:
     starts = [
         (fault.f, fault.value) for fault in (*script.startup, *script.faults) if is_fault_start(fault.f)
     ]
@@ -196,24 +195,16 @@ def _spare_other_services(step: ScriptStep, kept: Labels, roles: Roles) -> Scrip
     return msgspec.structs.replace(step, value={**step.value, "nodes": hit}) if hit else step
 
 
-def _is_valid(script: Scenario | None) -> bool:
-    assert script is not None
-    try:
-        scenario.validate(script, Path())
-    except BrokenScenario:
-        return False
-    return True
-
-
 def _build_for_image(whole: ImageExperiment, problem: Problem) -> Candidates:
-    plan, roles = whole.spec.plan, problem.record.roles
+    plan, roles, seconds = whole.spec.plan, problem.record.roles, whole.spec.time_limit
 
-    @cache
-    def build(kept: Labels) -> Experiment | None:
+    def select(kept: Suspects) -> Candidate | None:
         faults = tuple(
             fault
             for fault in plan.faults
-            if any(may_match(need, label) for need in kept for label in label_planned_fault(fault, roles))
+            if any(
+                may_match(need.kind, label) for need in kept for label in label_planned_fault(fault, roles)
+            )
         )
         names = {"", *(fault.name for fault in faults)}
         if (kept and not faults) or any(fault.trigger.anchor not in names for fault in faults):
@@ -222,10 +213,10 @@ def _build_for_image(whole: ImageExperiment, problem: Problem) -> Candidates:
             format_plan(FaultPlan(faults, images=plan.images)),
             whole.spec.moment if faults else "",
         )
-        return replace(whole, spec=msgspec.structs.replace(whole.spec, nemesis=nemesis, moment=moment))
+        spec = msgspec.structs.replace(whole.spec, nemesis=nemesis, moment=moment)
+        return Candidate(replace(whole, spec=spec), kept, seconds, select, attempts_max=None if kept else 1)
 
     whole = replace(whole, spec=msgspec.structs.replace(whole.spec, plan_file=None))
-    if problem.image_need is not None:
-        return Candidates([whole], True, [], build, problem.image_need)
-    crash = label_step(CRASH_IMAGES.name, whole.crash.raw, roles)
-    return Candidates([whole], True, sorted(problem.labels - crash), build, crash)
+    crash = problem.image_need or label_step(CRASH_IMAGES.name, whole.crash.raw, roles)
+    suspects = () if problem.image_need else list_suspects(sorted(problem.labels - crash), {}, problem)
+    return Candidates([Candidate(whole, suspects, seconds, select)], True, crash)

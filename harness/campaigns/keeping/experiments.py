@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from splitbrain.harness import assembly, portable, registry, trust
 from splitbrain.harness.campaigns.keeping.images import ImageExperiment
-from splitbrain.harness.campaigns.shrinking.candidates import select_fault_steps
 from splitbrain.harness.campaigns.shrinking.script_runs import ScriptExperiment as ScriptExperiment
+from splitbrain.harness.campaigns.shrinking.steps import select_fault_steps
 from splitbrain.harness.crash_images.image import is_image_file
 from splitbrain.harness.faults.kinds import get_fault_kind
 from splitbrain.harness.faults.operations import is_fault_start

@@ -2,29 +2,25 @@
 
 Rules
 -----
-1. Until a rerun fails, short guesses take turns with long scripts. After that, each rerun has only some of
-   the faults of the smallest one that failed (`harness.confirmation`,
-   `harness.campaigns.shrinking.narrowing`).
+1. `harness.campaigns.shrinking.search` chooses the reruns. Each candidate gets one attempt.
 2. All reruns of a hunt share `BUDGET_SHARE` of its workers' time. A rerun begins only if it is expected to
-   fit into that share and into the hunt's budget. One that is too long gives way to a shorter one.
+   fit into that share and into the hunt's budget.
 3. A cause leaves up to a third of the remaining share to later causes, and less as the hunt nears its end.
    Only its first rerun may use that reserve.
 4. If no script can express a trial, its seed is rerun until it fails, with all its faults. So is that of a
    cell with one fault, and that of a resumed trial, whose stored history and scenario are not trusted.
-5. A rerun that has missed a fault is tried once more without waiting for it. What it waited for, such as a
-   line in a log, may have come from the faults that were left out.
-6. A control repeats the trial without faults, because a mistake in the system's description looks like a bug.
+5. A control repeats the trial without faults, because a mistake in the system's description looks like a bug.
    It comes first, unless it would leave the reruns no time.
-7. A night has other entries waiting, so it only repeats the seed once.
+6. A night has other entries waiting, so it only repeats the seed once.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+import math
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property
-from itertools import chain
 from pathlib import Path
 
 import msgspec
@@ -32,22 +28,24 @@ from msgspec.structs import replace
 
 from splitbrain.harness import store
 from splitbrain.harness.campaigns.night import causes
+from splitbrain.harness.campaigns.night.cross_check import renew_record
 from splitbrain.harness.campaigns.night.runs import EntryRuns, RunRequest
-from splitbrain.harness.campaigns.shrinking.idle_faults import list_idle_faults
-from splitbrain.harness.campaigns.shrinking.narrowing import list_subsets
-from splitbrain.harness.campaigns.shrinking.repeat_records import RepeatedFailure, identify_fault_set
-from splitbrain.harness.campaigns.shrinking.script_extraction import extract_script
-from splitbrain.harness.campaigns.shrinking.script_runs import can_inject_script_faults
-from splitbrain.harness.campaigns.shrinking.subsets import (
-    Rerun,
-    RerunBuilder,
+from splitbrain.harness.campaigns.shrinking.candidates import (
+    Builder,
+    Candidate,
     ScriptBuilder,
     SimulationBuilder,
 )
-from splitbrain.harness.confirmation import Narrowing, add_result, count_repeats, judge_rerun, judge_run
+from splitbrain.harness.campaigns.shrinking.idle_faults import list_idle_faults
+from splitbrain.harness.campaigns.shrinking.repeat_records import RepeatedFailure, identify_fault_set
+from splitbrain.harness.campaigns.shrinking.script_extraction import extract_script
+from splitbrain.harness.campaigns.shrinking.script_runs import can_inject_script_faults
+from splitbrain.harness.campaigns.shrinking.search import Budget, Search
+from splitbrain.harness.confirmation import add_result, count_repeats, judge_rerun, judge_run
 from splitbrain.harness.faults.plan_text import has_turns
 from splitbrain.harness.faults.timeline import list_effective_faults
 from splitbrain.harness.history import BrokenHistory, History
+from splitbrain.harness.run.control import remove_faults
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.store import TestRecord, calls, night, repeats
 from splitbrain.harness.store.night import RERUNS, RunRecord
@@ -90,7 +88,7 @@ class Confirmation:
         self.runs, self.read_budget, self._is_resumed = runs, read_budget, is_resumed
         self._earlier_runs = len(runs.entry.runs)
         self._entry, self._root = runs.entry, runs.root
-        self._done: list[tuple[Rerun, RunRecord]] = []
+        self._done: list[tuple[Candidate, RunRecord]] = []
 
     @cached_property
     def _record(self) -> TestRecord:
@@ -127,7 +125,9 @@ class Confirmation:
         seconds = min(run.seconds or 0.0 for run in entry.trial_runs)
         has_run = any(run.role == "control" for run in entry.runs)
         if not (has_run or night.read_plan(entry).is_empty) and seconds < self.runs.seconds_left:
-            control = self.runs.perform(RunRequest("control"))
+            record = remove_faults(self._record, self._measure_time_limit())
+            record = renew_record(record, self.runs.options.command_prefix)
+            control = self.runs.perform(RunRequest("control", record))
             entry.unfinished_causes = [
                 key for key in entry.unfinished_causes if judge_run(control, key) != "failed"
             ]
@@ -139,75 +139,52 @@ class Confirmation:
 
     def _narrow(self, cause: str) -> bool:
         """Rerun the trial with ever fewer faults. Return False if the time ran out first."""
-        builder, retries = self._create_builder(cause), list[Rerun]()
-        narrowing, spent_before = self._create_narrowing(builder), self._entry.rerun_seconds
-        for rerun, run in self._done:
-            narrowing.learn(rerun, judge_run(run, cause))
-        for _ in range(_RUNS_MAX):
-            spent, is_finished = self._entry.rerun_seconds, True
-            limit = self.read_budget().compute_limit(spent, spent - spent_before)
-            for rerun in filter(self._can_run, chain(retries, narrowing.iter_due())):
-                if self._estimate_seconds(rerun) < limit:
-                    break
-                is_finished = False
-            else:
-                return is_finished
-            run = self.runs.perform(RunRequest(script=rerun.scenario, faults=self._describe_faults(rerun)))
-            self._done.append((rerun, run))
+        builder, spent_before = self._create_builder(cause), self._entry.rerun_seconds
+        search = self._create_search(builder)
+        for candidate, run in self._done:
+            search.add_result(candidate.rebind(builder) if builder else candidate, judge_run(run, cause))
+        while True:
+            spent = self._entry.rerun_seconds
+            if not (rerun := search.choose(self.read_budget().compute_limit(spent, spent - spent_before))):
+                return search.is_finished
+            candidate = rerun.candidate
+            script = candidate.scenario if candidate.experiment else None
+            run = self.runs.perform(RunRequest(script=script, faults=self._describe_faults(candidate)))
+            self._done.append((candidate, run))
             if run.trial is None:
-                break
-            narrowing.learn(rerun, judge_run(run, cause))
-            retries = self._list_retries(builder, rerun, run)
-        return False
+                return False
+            search.learn(rerun, judge_run(run, cause), run.seconds or 0.0, self._list_missed(script, run))
 
-    def _list_retries(self, builder: RerunBuilder | None, rerun: Rerun, run: RunRecord) -> list[Rerun]:
-        if isinstance(builder, ScriptBuilder) and rerun.scenario and run.outcome == "unknown":
+    def _create_search(self, builder: Builder | None) -> Search:
+        main_seconds = 0.0 if self.runs.is_simulated else self._measure_time_limit() / self._record.speed
+        first = [Candidate(None, (), main_seconds, attempts_max=1 if self.runs.is_simulated else RERUNS)]
+        if builder is not None:
+            self._entry.fault_count, first = len(builder.suspects), builder.list_first()
+        # The first run may also have compiled and measured, so the latest is the better guide.
+        past = self._done[-1][0].seconds if self._done else main_seconds
+        overhead = max(0.0, (self._entry.runs[-1].seconds or 0.0) - past)
+        return Search(first, Budget(runs_max=_RUNS_MAX), _list_smaller, overhead=overhead)
+
+    def _measure_time_limit(self) -> float:
+        """Return the trial's time limit. If that was only a bound, return how long the trial has taken."""
+        seconds = self._entry.trial_runs[0].seconds
+        if seconds and has_turns(self._entry.nemesis) and not self.runs.is_simulated:
+            return min(self._record.time_limit, math.ceil(seconds * self._record.speed))
+        return self._record.time_limit
+
+    def _list_missed(self, script: scenario.Scenario | None, run: RunRecord) -> frozenset[str]:
+        if script and run.outcome == "unknown":
             with suppress(OSError, BrokenHistory):
-                history = History.read(self._root / str(run.folder) / "history.jsonl")
-                if retry := builder.build_retry(rerun, list_idle_faults(rerun.scenario, history)):
-                    return [retry]
-        return []
+                return list_idle_faults(script, History.read(self._root / str(run.folder) / "history.jsonl"))
+        return frozenset()
 
-    def _create_narrowing(self, builder: RerunBuilder | None) -> Narrowing[Rerun]:
-        if builder is None:
-            return Narrowing([Rerun((), None, attempts_max=1 if self.runs.is_simulated else RERUNS)])
-        self._entry.fault_count = len(builder.suspects)
-
-        def iter_smaller(failed: Rerun) -> Iterator[Rerun]:
-            ranked = tuple(fault for fault in builder.suspects if fault in failed.faults)
-            passed = [rerun.faults for rerun in narrowing.list_passed()]
-            return (builder.build_rerun(kept, failed) for kept in list_subsets(ranked, passed))
-
-        narrowing = Narrowing(builder.list_first_reruns(), iter_smaller)
-        return narrowing
-
-    def _can_run(self, rerun: Rerun) -> bool:
-        if rerun.scenario is None or self.runs.is_simulated:
-            return True
-        try:
-            scenario.validate(rerun.scenario, self._root)
-        except scenario.BrokenScenario:
-            return False
-        return can_inject_script_faults(rerun.scenario)
-
-    def _estimate_seconds(self, rerun: Rerun) -> float:
-        """Estimate a rerun's time from the latest run. The first one may also have compiled and measured."""
-        latest = self._entry.runs[-1].seconds or 0.0
-        if self.runs.is_simulated:
-            return latest
-        before = self._done[-1][0].scenario if self._done else None
-        own = self._record.time_limit / self._record.speed
-        if has_turns(self._entry.nemesis):  # the limit is only a bound
-            own = self._entry.trial_runs[0].seconds or own
-        past, planned = (one.time_limit / one.speed if one else own for one in (before, rerun.scenario))
-        return max(0.0, latest - past) + planned
-
-    def _describe_faults(self, rerun: Rerun) -> FaultSet:
-        if rerun.scenario is None:
+    def _describe_faults(self, candidate: Candidate) -> FaultSet:
+        if candidate.experiment is None:
             return FaultSet(size=self._entry.fault_count, key=SEED)
-        return replace(identify_fault_set(rerun.scenario), size=len(rerun.faults))  # a long script has copies
+        size = len(candidate.faults)  # a long script has copies
+        return replace(identify_fault_set(candidate.scenario), size=size)
 
-    def _create_builder(self, cause: str) -> RerunBuilder | None:
+    def _create_builder(self, cause: str) -> Builder | None:
         """Return None if only the seed can repeat the trial, or if it has no fault to spare."""
         if self._is_resumed or (self._entry.cell is not None and self._entry.fault_count <= 1):
             return None
@@ -227,7 +204,12 @@ class Confirmation:
             builder = ScriptBuilder(base, recorded, failure, _find_hit_time(directory, history, cause))
         except scenario.BrokenScenario:
             return None
-        return builder if self._done or self._can_run(builder.build_rerun(builder.suspects)) else None
+        whole = builder.select(builder.suspects)
+        return builder if whole and can_inject_script_faults(whole.scenario) else None
+
+
+def _list_smaller(best: Candidate) -> list[Candidate]:
+    return [one for one in best.list_smaller() if one.faults]  # the control is the rerun without any
 
 
 def _find_hit_time(directory: Path, history: History, cause: str) -> float | None:

@@ -11,7 +11,6 @@ Rules
 from __future__ import annotations
 
 import dataclasses
-import math
 import sys
 import time
 from collections import Counter
@@ -37,7 +36,6 @@ from splitbrain.harness.execution import (
     run_once_in_store,
 )
 from splitbrain.harness.execution.supervisors import TerminalSupervisor
-from splitbrain.harness.faults.plan_text import has_turns
 from splitbrain.harness.history import History
 from splitbrain.harness.options import RunOptions, resolve
 from splitbrain.harness.records.run import CUT_OFF
@@ -120,11 +118,7 @@ class EntryRuns:
         if request.script is not None:
             record = request.script.build_test_record(self.entry.world)
             return msgspec.structs.replace(record, started=store.format_current_time())
-        options, workload = self.options, self.entry.workload
-        if request.role == "control":
-            options = _copy_without_faults(options, self.entry)
-        nemesis = "none" if request.role == "control" else self._nemesis
-        record = request.record or resolve.build_test_record(options, workload, nemesis)
+        record = request.record or resolve.build_test_record(self.options, self.entry.workload, self._nemesis)
         return copy_record_at_normal_speed(record) if self._needs_normal_speed else record
 
     def perform(self, request: RunRequest) -> RunRecord:
@@ -315,22 +309,6 @@ def _prepare_replay(script: scenario.Scenario, directory: Path) -> list[str]:
     if script.script is None:
         return build_command(directory / "scenario.json")
     return script_runs.save_script(script, build_command, directory)
-
-
-def _copy_without_faults(options: RunOptions, entry: EntryRecord) -> RunOptions:
-    """Return the options of a trial's control. Without faults, the default time limit would differ."""
-    seconds = resolve.build_spec(options, entry.workload, entry.nemesis).time_limit
-    if has_turns(entry.nemesis) and get_world_traits(entry.world).has_processes:  # the limit was only a bound
-        seconds = min([seconds, *(math.ceil(run.seconds) for run in entry.trial_runs if run.seconds)])
-    return dataclasses.replace(
-        options,
-        nemesis="none",
-        time_limit=seconds,
-        moment="",
-        interval=None,
-        fault_duration=None,
-        upgrade_to=(),
-    )
 
 
 def _measure_wait(record: TestRecord, history: History) -> float:

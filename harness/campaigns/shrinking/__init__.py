@@ -1,5 +1,6 @@
 """Reduces a failure to a small case.
 
-`shrink` minimizes a simulated scenario. A real run does not repeat its timing, so the other modules search
-for a short script of faults that often causes its failure.
+`search` finds the faults that a failure needs, for a hunt, `keep` and `splitbrain shrink`. A real run does
+not repeat its timing, so it is rerun as a short script of faults. `shrink` minimizes a recorded scenario,
+with its operations.
 """

@@ -11,8 +11,8 @@ from collections.abc import Collection
 
 from msgspec.structs import replace
 
-from splitbrain.harness.campaigns.shrinking.candidates import copy_with_steps, get_script, select_fault_steps
 from splitbrain.harness.campaigns.shrinking.script_injection import list_required_faults
+from splitbrain.harness.campaigns.shrinking.steps import copy_with_steps, get_script, select_fault_steps
 from splitbrain.harness.faults.operations import is_fault_start
 from splitbrain.harness.faults.replayed import list_missed_faults, name_fault
 from splitbrain.harness.faults.timeline import list_injected_faults
@@ -53,4 +53,4 @@ def remove_idle_faults(scenario: Scenario, idle: Collection[str]) -> Scenario:
             after = step.after if kept else max(step.after, _REST_SECONDS)
             steps[position] = replace(step, after=after, moment="", logger=None, delay=0.0, jitter=0.0)
         kept.append(position)
-    return copy_with_steps(scenario, select_fault_steps(steps, kept)) if idle else scenario
+    return copy_with_steps(scenario, select_fault_steps(steps, kept))

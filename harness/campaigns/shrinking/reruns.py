@@ -1,4 +1,4 @@
-"""Builds the fault scripts with which a hunt tries to repeat a failure on real processes.
+"""Builds the long fault scripts that give a rare failure its best chance to repeat on real processes.
 
 A seed repeats neither the nodes' roles nor the places that the faults hit, and gives a narrow race one more
 chance. A script keeps both, and repeats the faults before the failure many times, with other waits each time.
@@ -13,7 +13,13 @@ from random import Random
 
 from msgspec.structs import replace
 
-from splitbrain.harness.campaigns.shrinking import candidates
+from splitbrain.harness.campaigns.shrinking.steps import (
+    copy_with_steps,
+    extend_to_active_faults,
+    select_fault_steps,
+    sum_step_delay_seconds,
+)
+from splitbrain.harness.campaigns.shrinking.variants import copy_with_more_load
 from splitbrain.harness.faults.operations import is_fault_start
 from splitbrain.harness.records.run import FailureRecord
 from splitbrain.harness.scenarios.fault_script import RecordedStep, ScriptStep, round_seconds
@@ -42,20 +48,21 @@ def list_rerun_scripts(
     starts = [position for position, step in enumerate(steps) if is_fault_start(step.f)]
     before = [position for position in starts if recorded[position].at <= failure.seen]
     longer = replace(base, time_limit=float(math.ceil(_LENGTH_FACTOR * base.time_limit)))
-    busier = candidates.copy_with_more_load(longer)
-    everything = candidates.copy_with_steps(busier, steps)
+    busier = copy_with_more_load(longer)
+    everything = copy_with_steps(busier, steps)
     if not before:  # a race, which needs no fault
-        return [busier, everything, candidates.copy_with_more_load(busier)]
+        scripts = busier, everything, copy_with_more_load(busier)  # they may be equal, and each is a chance
+        return [replace(script, entropy=base.entropy + number) for number, script in enumerate(scripts)]
     rounds = _draw_rounds(recorded, before, failure, Random(base.entropy))
 
     def fill_with_rounds(scenario: Scenario, chosen: list[ScriptStep]) -> Scenario:
         for more in islice(rounds, _ROUNDS_MAX):
-            if chosen and candidates.sum_step_delay_seconds(chosen + more) > scenario.time_limit:
+            if chosen and sum_step_delay_seconds(chosen + more) > scenario.time_limit:
                 break
             chosen += more
-        return candidates.copy_with_steps(scenario, chosen)
+        return copy_with_steps(scenario, chosen)
 
-    prefix = candidates.select_fault_steps(steps, before)
+    prefix = select_fault_steps(steps, before)
     return [fill_with_rounds(longer, prefix), fill_with_rounds(longer, []), everything]
 
 
@@ -84,9 +91,9 @@ def _draw_rounds(
     earlier = sum(recorded[position].at <= failure.at for position in before)
     ends = cycle((earlier + 1, max(earlier, 1), len(before)))
     for size, end in zip(cycle(_ROUND_SIZES), ends):
-        kept = candidates.extend_to_active_faults(steps, before[:end][-size:])
-        first, *others = candidates.select_fault_steps(steps, kept)
-        ended = recorded[kept[0]].at + candidates.sum_step_delay_seconds(others)
+        kept = extend_to_active_faults(steps, before[:end][-size:])
+        first, *others = select_fault_steps(steps, kept)
+        ended = recorded[kept[0]].at + sum_step_delay_seconds(others)
         rest = min(max(first.after, failure.at - ended, _REST_SECONDS_MIN), _REST_SECONDS_MAX)
         yield [_vary_waits(step, random) for step in (replace(first, after=rest), *others)]
 

@@ -13,13 +13,8 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.harness import portable
-from splitbrain.harness.campaigns.shrinking.candidates import get_script
-from splitbrain.harness.faults.kinds import (
-    KINDS,
-    FaultRecord,
-    decode_record,
-    get_fault_kind,
-)
+from splitbrain.harness.campaigns.shrinking.steps import get_script
+from splitbrain.harness.faults.kinds import KINDS, FaultRecord, decode_record, get_fault_kind
 from splitbrain.harness.faults.operations import is_fault_start, parse_fault_name
 from splitbrain.harness.records.failure_kinds import format_title
 from splitbrain.harness.scenarios.fault_script import (

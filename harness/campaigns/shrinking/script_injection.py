@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness.assembly import build_test
-from splitbrain.harness.campaigns.shrinking.candidates import get_script
+from splitbrain.harness.campaigns.shrinking.steps import get_script
 from splitbrain.harness.faults.kinds import FaultId
 from splitbrain.harness.faults.operations import AWAIT_MOMENT, CHECK_OFFSETS, is_fault_start, parse_fault_name
 from splitbrain.harness.faults.plan import Place, PlannedFault, Trigger

@@ -4,34 +4,25 @@ from __future__ import annotations
 
 import io
 import math
-import shutil
-import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack
+from contextlib import closing, contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 from msgspec import structs
 
 from splitbrain.harness import portable, store
-from splitbrain.harness.campaigns.shrinking.candidates import get_script, sum_step_delay_seconds
 from splitbrain.harness.campaigns.shrinking.idle_faults import list_idle_faults
 from splitbrain.harness.campaigns.shrinking.script_injection import build_script_test
-from splitbrain.harness.campaigns.shrinking.search import REPLAY_SECONDS, TrialResult
+from splitbrain.harness.campaigns.shrinking.steps import copy_with_counts, get_script, sum_step_delay_seconds
 from splitbrain.harness.execution import Destination, TrialSupervisor, has_not_passed, run_once_in_store
-from splitbrain.harness.execution.pool import (
-    JOBS_PER_PROCESS,
-    Ended,
-    ExperimentPool,
-    Observation,
-    delete_node_data,
-)
+from splitbrain.harness.execution.pool import JOBS_PER_PROCESS, ExperimentPool, Observation, delete_node_data
 from splitbrain.harness.history import History
 from splitbrain.harness.kept.entries import SCRIPT
 from splitbrain.harness.kept.needs import find_failure_seconds
-from splitbrain.harness.records.failure_kinds import format_title
 from splitbrain.harness.run.checking import needs_rerun_at_normal_speed
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.runner import Run
@@ -46,6 +37,8 @@ from splitbrain.harness.trust import search_path
 from splitbrain.harness.workers import capacity
 from splitbrain.harness.workers.local import LocalPool
 from splitbrain.nemesis import NemesisError
+
+REPLAY_SECONDS = 60.0
 
 _TRIALS_PER_CORE = 2
 """A trial mostly waits. Many more would saturate the machine, and change how often a script fails."""
@@ -183,59 +176,24 @@ class ScriptExperiment:
         return replace(seen, missed=list_idle_faults(self.spec, history), idle=idle)
 
     def write(self, file: Path, repeats: tuple[int, int]) -> None:
-        script = self.spec.script and structs.replace(self.spec.script, failures=repeats[0], runs=repeats[1])
-        write(structs.replace(self.spec, script=script), file)
+        write(copy_with_counts(self.spec, *repeats), file)
 
 
 def _build_replay_command(file: Path) -> list[str]:
     return [*search_path.build_pythonpath_prefix(file), "splitbrain", "replay", "--trust", str(file)]
 
 
-class ParallelTrialRunner:
-    """A `search.TrialRunner` that runs fault scripts in an `ExperimentPool`, and then deletes their files."""
+@contextmanager
+def open_scratch_pool(jobs: int, directory: Path, *, follows_load: bool) -> Iterator[ExperimentPool]:
+    """Yield a pool of `jobs` workers, whose runs are below `directory` until it is closed. Raises OSError.
 
-    def __init__(self, jobs: int, directory: Path, *, follows_load: bool = False) -> None:
-        """Prepare `jobs` workers. The nodes' disks are kept below `directory`. Raises OSError.
-
-        With `follows_load`, trials beyond one for each core start only while the machine has room for them.
-        """
-        self.slots = min(jobs, capacity.count_usable_cores()) if follows_load else jobs
-        self._workers = LocalPool(self.slots, most=jobs, jobs_per_process=JOBS_PER_PROCESS, imports_main=True)
-        self._cleanup = ExitStack()
-        scratch = Path(tempfile.mkdtemp(prefix="shrinking-", dir=directory.resolve()))
-        self._cleanup.callback(shutil.rmtree, scratch, ignore_errors=True)
-        self._cleanup.enter_context(store.hold_run_lock(scratch))
-        self._pool = ExperimentPool(scratch, jobs, is_known=True, workers=self._workers)
-        self._running: dict[int, Scenario] = {}
-        self._kept: list[Scenario] = []
-
-    def now(self) -> float:
-        return time.monotonic()
-
-    def start(self, scenario: Scenario) -> None:
-        self._running[self._pool.start(ScriptExperiment(scenario))] = scenario
-
-    def wait(self, seconds: float) -> list[TrialResult]:
-        trials = [self._conclude(ended) for ended in self._pool.wait(seconds)]
-        self.slots = self._workers.get_concurrency_limit()
-        return trials
-
-    def _conclude(self, ended: Ended) -> TrialResult:
-        """Keep one failed run of each script that had the fewest faults so far, and delete any other."""
-        scenario, seen = self._running.pop(ended.number), ended.seen
-        result, size = seen.judge(has_key=seen.has_symptom), len(get_script(scenario).faults)
-        is_smallest = all(kept != scenario and len(get_script(kept).faults) >= size for kept in self._kept)
-        if result == "failed" and is_smallest:
-            self._kept.append(scenario)
-        elif seen.directory is not None:
-            shutil.rmtree(seen.directory, ignore_errors=True)
-        if result == "failed":
-            return TrialResult(scenario, True, ended.seconds, directory=seen.directory)
-        other = "" if seen.outcome in store.KEPT else next(map(format_title, seen.labels), seen.summary)
-        has_started = seen.directory is not None and seen.outcome != "setup failed"
-        return TrialResult(scenario, False, ended.seconds, other, has_started, result == "passed")
-
-    def close(self) -> None:
-        """Abandon the running trials, and wait until their clusters are shut down."""
-        with self._cleanup:
-            self._pool.close()
+    With `follows_load`, runs beyond one for each core start only while the machine has room for them.
+    """
+    least = min(jobs, capacity.count_usable_cores()) if follows_load else jobs
+    workers = LocalPool(least, most=jobs, jobs_per_process=JOBS_PER_PROCESS, imports_main=True)
+    with (
+        TemporaryDirectory(prefix="shrinking-", dir=directory.resolve(), ignore_cleanup_errors=True) as root,
+        store.hold_run_lock(Path(root)),
+        closing(ExperimentPool(Path(root), jobs, is_known=True, workers=workers)) as pool,
+    ):
+        yield pool

@@ -28,7 +28,7 @@ SPECIFIC = {
         *(f"harness/campaigns/hunt/{name}.py" for name in ("durability", "images", "places")),
         *(f"harness/campaigns/hunt/space.py:{name}" for name in ("list_operations", "build_fault_space")),
         "harness/campaigns/hunt/space.py:build_trial_space",
-        "harness/campaigns/shrinking/candidates.py:_iter_variants_with_kill_at_syscall",
+        "harness/campaigns/shrinking/variants.py:_iter_variants_with_kill_at_syscall",
         *(f"nemesis/sampler.py:{name}" for name in ("add_skew_by_chance", "_draw_faults", "_draw_fault")),
         *("nemesis/named_plans.py", "nemesis/swarm.py", "nemesis/selection.py:build_package"),
     ),

@@ -9,12 +9,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from splitbrain.harness.campaigns.shrinking.candidates import (
-    get_script,
-    list_initial_candidate_scripts,
-    list_script_variants,
-    select_fault_steps,
-)
+from splitbrain.harness.campaigns.shrinking.reliability import list_first_scripts
 from splitbrain.harness.campaigns.shrinking.script_extraction import (
     extract_fault_script_steps,
     find_first_anomaly_window,
@@ -26,9 +21,12 @@ from splitbrain.harness.campaigns.shrinking.script_formatting import (
     format_script_as_pytest_test,
 )
 from splitbrain.harness.campaigns.shrinking.script_injection import build_script_test
+from splitbrain.harness.campaigns.shrinking.steps import get_script, select_fault_steps
+from splitbrain.harness.campaigns.shrinking.variants import list_variants
 from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import NEMESIS, History, Op
+from splitbrain.harness.records.run import FailureRecord
 from splitbrain.harness.run.loop import run_synchronously
 from splitbrain.harness.run.progress import PhaseRecorder
 from splitbrain.harness.scenarios.fault_script import FaultScript, ScriptStep
@@ -227,10 +225,10 @@ def test_a_fault_keeps_its_length_when_an_overlapping_one_is_dropped() -> None:
 
 
 def test_a_kill_at_a_held_call_is_a_valid_variant_of_a_kill() -> None:
-    variants = list_script_variants(
+    variants = list_variants(
         build(start("kill", "n2", leader="n2"), ScriptStep(2.0, "stop-kill"), world="netns")
     )
-    held = [one for group in variants.values() for one in group if one.nemesis == "syscall"]
+    held = [one for one in variants if one.nemesis == "syscall"]
     for one in held:
         validate(one, Path("variant"))
     faults = [get_script(one).steps[0] for one in held]
@@ -251,7 +249,7 @@ def test_every_variant_is_valid_and_fewer_nodes_keep_the_victims() -> None:
         nodes=5,
         servers=5,
     )
-    variants = [one for group in list_script_variants(best).values() for one in group]
+    variants = list_variants(best)
     for one in variants:
         validate(one, Path("variant"))
     [smaller] = [one for one in variants if one.nodes < 5 and get_script(one).faults]
@@ -351,16 +349,24 @@ def extract_beside_kills(*operations):
     return extract_fault_script_steps(record(*((at, at, f, value) for at, f, value in events)))
 
 
+def fail_at(seconds):
+    return FailureRecord(symptom="stale-read", evidence="", at=seconds, seen=seconds)
+
+
 def test_a_constant_fault_is_the_background_of_every_candidate_until_a_variant_drops_it():
     recorded = extract_beside_kills((0, SKEW.f, SKEW.value), (60, "stop-clock", {}))
     assert split_off_constant_faults(recorded, "clock,kill") == ([], recorded)
     background, others = split_off_constant_faults(recorded, "clock:constant,kill")
     assert (background, others) == ([SKEW], extract_beside_kills())
-    base = msgspec.structs.replace(build(), script=FaultScript("Stale reads", background=background))
-    candidates = list_initial_candidate_scripts(base, others, (30, 30))
-    assert all(one.script.background == [SKEW] for one in candidates)
-    variants = [one.script for some in list_script_variants(candidates[0]).values() for one in some]
-    assert [one.steps for one in variants if not one.background] == [candidates[0].script.steps]
+    base = msgspec.structs.replace(
+        build(world="netns"), script=FaultScript("stale-read", background=background)
+    )
+    candidates = list_first_scripts(base, others, fail_at(30))
+    assert all(one.scenario.script.background == [SKEW] for one in candidates)
+    smaller = [one.scenario.script for one in candidates[0].list_smaller()]
+    assert [one.steps for one in smaller if one.steps and not one.background] == [
+        candidates[0].scenario.script.steps
+    ]
 
 
 @pytest.mark.parametrize("steps", [[], [start("pause", "n2"), ScriptStep(0.1, "stop-pause")]])
@@ -395,8 +401,8 @@ def test_a_background_survives_in_a_file_and_in_a_generated_test(tmp_path):
 def test_an_early_candidate_has_a_long_fault_with_those_that_it_spans():
     cut = {"cut": [["n3", "n1"], ["n1", "n3"]]}
     recorded = extract_beside_kills((19, "start-partition", cut), (31, "stop-partition", {}))
-    candidates = list_initial_candidate_scripts(build(time_limit=60.0), recorded, (33, 33))
-    faults = [[step.f for step in one.script.faults] for one in candidates[:5]]
+    candidates = list_first_scripts(build(world="netns", time_limit=60.0), recorded, fail_at(33))
+    faults = [[step.f for step in one.scenario.script.faults] for one in candidates[:5]]
     assert ["start-partition", *["start-kill"] * 5] in faults
 
 
@@ -419,6 +425,6 @@ def test_a_second_pause_waits_for_the_successor(tmp_path):
 def test_a_longer_hold_delays_its_stop():
     value = {"nodes": ["n1"], "call": "sync", "file": "*", "ordinal": 1, "action": "hold", "hold": 0.5}
     scenario = build(ScriptStep(1.0, "start-syscall", value), ScriptStep(0.6, "stop-syscall"))
-    [longer] = list_script_variants(scenario)["_iter_variants_with_longer_faults"]
+    [longer] = [one for one in list_variants(scenario) if one.script.steps[0].value != value]
     hold, stop = longer.script.steps
     assert (hold.value["hold"], stop.after) == (1.5, 1.6)

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from splitbrain.harness.campaigns.keeping.candidates import Candidates, select_nearest
+from splitbrain.harness.campaigns.keeping.candidates import Candidates, list_suspects, select_nearest
 from splitbrain.harness.campaigns.keeping.experiments import ScriptExperiment
 from splitbrain.harness.campaigns.keeping.images import (
     ImageExperiment,
@@ -17,10 +17,13 @@ from splitbrain.harness.campaigns.keeping.images import (
 )
 from splitbrain.harness.campaigns.keeping.problem import Problem
 from splitbrain.harness.campaigns.keeping.proving import ProofOptions, repeat_until_proved
-from splitbrain.harness.campaigns.keeping.search import RerunsCannotStart, RouteSearch
+from splitbrain.harness.campaigns.keeping.reruns import rerun_problem
+from splitbrain.harness.campaigns.shrinking.candidates import Candidate
 from splitbrain.harness.campaigns.shrinking.idle_faults import name_step
-from splitbrain.harness.campaigns.shrinking.narrowing import Suspect
+from splitbrain.harness.campaigns.shrinking.search import Search
+from splitbrain.harness.campaigns.shrinking.suspects import Suspect
 from splitbrain.harness.cli._keeping import describe_undecided
+from splitbrain.harness.confirmation import RerunsCannotStart
 from splitbrain.harness.crash_images.points import NodeLoss, Point
 from splitbrain.harness.execution.pool import Observation
 from splitbrain.harness.faults.kinds.images import CrashImageRecord, DiskChange, LostChange
@@ -42,11 +45,16 @@ def fail(*keys, labels=("kill",)):
     return Observation("invalid", "", dict.fromkeys(keys, faults), is_complete=True, faults=faults)
 
 
-def search(observe, suspects=("clock", "kill", "pause"), budget=1e9):
-    problem = Problem(Path(), None, ["lost-write"], frozenset(suspects), {"crash:other"})
-    found = RouteSearch(problem, Candidates([problem.labels], False, [*suspects], frozenset), print)
-    found.run(PlannedPool(observe), budget, 6)
-    return problem, found.repeats
+def build_candidate(suspects):
+    experiment = ScriptExperiment(frozenset(one.kind for one in suspects))
+    return Candidate(experiment, suspects, 0.0, build_candidate, attempts_max=None if suspects else 1)
+
+
+def search(observe, suspects=("clock", "kill", "pause"), budget=1e9, **known):
+    problem = Problem(Path(), None, ["lost-write"], frozenset(suspects), {"crash:other"}, **known)
+    candidates = Candidates([build_candidate(list_suspects(suspects, {}, problem))], False)
+    pool = PlannedPool(lambda experiment: observe(experiment.spec))
+    return problem, rerun_problem(problem, candidates, pool, budget, 6, print)[1]
 
 
 @pytest.mark.parametrize("needed", [(), ("pause",), ("kill", "pause")])
@@ -68,15 +76,15 @@ def test_without_time_one_round_is_measured_and_no_fault_is_ruled_out():
 
 def test_after_the_budget_measurements_beyond_the_first_round_do_not_count(monkeypatch):
     clock = SimpleNamespace(monotonic=lambda: 0.0)
-    monkeypatch.setattr("splitbrain.harness.campaigns.keeping.search.time", clock)
-    learn = RouteSearch._learn
+    monkeypatch.setattr("splitbrain.harness.campaigns.shrinking.parallel.time", clock)
+    learn = Search.learn
 
-    def learn_slowly(self, ended):
-        learn(self, ended)
-        if self.repeats[0] == 3:
+    def learn_slowly(self, *ended):
+        learn(self, *ended)
+        if self.count_measurements().failures == 3:
             clock.monotonic = lambda: 1100.0
 
-    monkeypatch.setattr(RouteSearch, "_learn", learn_slowly)
+    monkeypatch.setattr(Search, "learn", learn_slowly)
     assert search(lambda labels: fail("lost-write") if labels else PASSED, ["kill"], budget=1000)[1] == (3, 3)
 
 
@@ -165,24 +173,28 @@ LUCKY = frozenset(["kill (at log:elected)"])
 
 
 @pytest.mark.parametrize(
-    ("first_runs", "name", "repeats"),
+    ("first_runs", "without_luck", "name", "repeats"),
     [
-        ([replace(fail("lost-write"), idle={"lost-write": LUCKY})], "kill", (3, 3)),
-        ([], "kill", (3, 3)),
-        ([fail("lost-write")], "kill", (3, 3)),
-        ([fail("lost-write")] * 2, *LUCKY, (1, 1)),
+        ([replace(fail("lost-write"), idle={"lost-write": LUCKY})], fail("lost-write"), "kill", (3, 3)),
+        ([], fail("lost-write"), "kill", (3, 3)),
+        ([fail("lost-write")], fail("lost-write"), "kill", (3, 3)),
+        ([fail("lost-write")] * 2, PASSED, *LUCKY, (1, 1)),
     ],
 )
-def test_a_script_stops_waiting_for_luck_unless_its_failures_depend_on_it(first_runs, name, repeats):
+@pytest.mark.parametrize("budget", [0, 1e9])
+def test_a_script_stops_waiting_for_luck_unless_its_failures_depend_on_it(
+    first_runs, without_luck, name, repeats, budget
+):
     steps = [ScriptStep(1, "start-kill", {"nodes": ["n1"]}, moment="log:elected"), ScriptStep(1, "stop-kill")]
     script = ScriptExperiment(
         Scenario(workload="set", world="netns", time_limit=9, script=FaultScript("", steps=steps))
     )
     problem = Problem(Path(), SimpleNamespace(roles=Roles()), ["lost-write"], frozenset(["kill"]))
     results = chain(first_runs, repeat(replace(MISSED, missed=LUCKY)))
-    found = RouteSearch(problem, Candidates([script], False, ["kill"], lambda _: None), print)
-    found.run(PlannedPool(lambda run: next(results) if run == script else fail("lost-write")), 1e9, 3)
-    assert ([*map(name_step, found.experiment.spec.script.faults)], found.repeats) == ([name], repeats)
+    pool = PlannedPool(lambda run: next(results) if run == script else without_luck)
+    candidates = Candidates([Candidate(script, (Suspect(0, "kill"),), 0.0)], False)
+    best, measured, _ = rerun_problem(problem, candidates, pool, budget, 3, print)
+    assert ([*map(name_step, best.spec.script.faults)], measured) == ([name], repeats)
 
 
 @pytest.mark.parametrize(
@@ -218,18 +230,20 @@ def test_an_empty_file_differs_from_one_with_zeros(tmp_path, content, rest):
 
 
 def test_abandoned_images_measure_no_rate(monkeypatch):
-    monkeypatch.setattr("splitbrain.harness.campaigns.keeping.search._OVERTIME_SECONDS", -1)
-    candidates = Candidates([ImageExperiment(None, CrashImageRecord(), Path())], True, [], lambda _: None)
-    found = RouteSearch(Problem(Path(), None, ["lost-write"], frozenset()), candidates, print)
-    found.run(PlannedPool(lambda _: fail("lost-write")), 0, 3)
-    assert found.repeats == (0, 0)
+    monkeypatch.setattr("splitbrain.harness.campaigns.keeping.reruns._IMAGE_ROUND_SECONDS", -1)
+    candidates = Candidates([Candidate(ImageExperiment("record", CrashImageRecord(), Path()), (), 0.0)], True)
+    problem, pool = (
+        Problem(Path(), None, ["lost-write"], frozenset()),
+        PlannedPool(lambda _: fail("lost-write")),
+    )
+    assert rerun_problem(problem, candidates, pool, 0, 3, print)[1] == (0, 0)
 
 
 def test_the_search_begins_with_the_kinds_that_were_not_tried_alone():
-    suspects = ["processor", "pause@db", "clock"]
-    problem = Problem(Path(), None, ["lost-write"], frozenset(suspects), passed_alone={"processor", "pause"})
-    pool = PlannedPool(lambda labels: fail("lost-write", labels=labels) if "clock" in labels else PASSED)
-    RouteSearch(problem, Candidates([problem.labels], False, suspects, frozenset), print).run(pool, 0, 6)
+    def observe(labels):
+        return fail("lost-write", labels=labels) if "clock" in labels else PASSED
+
+    problem, _ = search(observe, ["processor", "pause@db", "clock"], 0, passed_alone={"processor", "pause"})
     assert problem.list_needs() == (("clock",),)
 
 

@@ -14,7 +14,8 @@ from splitbrain.harness.campaigns.keeping.candidates import Candidates
 from splitbrain.harness.campaigns.keeping.experiments import ScriptExperiment, find_unsupported_fault
 from splitbrain.harness.campaigns.keeping.images import ImageExperiment
 from splitbrain.harness.campaigns.keeping.problem import Problem
-from splitbrain.harness.campaigns.keeping.search import RouteSearch
+from splitbrain.harness.campaigns.keeping.reruns import rerun_problem
+from splitbrain.harness.campaigns.shrinking.candidates import Candidate
 from splitbrain.harness.cli import main
 from splitbrain.harness.execution.pool import Ended, ExperimentPool, Observation
 from splitbrain.harness.faults.kinds.images import CrashImageRecord
@@ -125,16 +126,17 @@ def test_quick_failures_that_overtake_an_abandoned_measurement_do_not_raise_the_
             return self.running
 
         def wait(self, seconds):
-            monkeypatch.setattr("splitbrain.harness.campaigns.keeping.search._OVERTIME_SECONDS", -1)
+            clock.monotonic = lambda: 1000.0
             return [Ended(number, Observation("invalid", "", {"lost-write": KILL}), 1) for number in (1, 3)]
 
         def describe_running(self):
             return "1 running"
 
-    candidates = Candidates([ImageExperiment(None, CrashImageRecord(), Path())], True, [], lambda _: None)
-    search = RouteSearch(Problem(Path(), None, ["lost-write"], KILL), candidates, print)
-    search.run(SlowPool(), 0, 3)
-    assert search.repeats == (1, 1)
+    clock = SimpleNamespace(monotonic=lambda: 0.0)
+    monkeypatch.setattr("splitbrain.harness.campaigns.shrinking.parallel.time", clock)
+    candidates = Candidates([Candidate(ImageExperiment("record", CrashImageRecord(), Path()), (), 0.0)], True)
+    problem = Problem(Path(), None, ["lost-write"], KILL)
+    assert rerun_problem(problem, candidates, SlowPool(), 0, 3, print)[1] == (1, 1)
 
 
 def test_the_pool_says_where_its_reruns_are(tmp_path):

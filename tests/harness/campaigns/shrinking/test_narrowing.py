@@ -1,19 +1,21 @@
 """A few reruns find the faults that matter, and their record claims no more than they have shown."""
 
 import itertools
+import math
 from pathlib import Path
 from random import Random
 
 import pytest
 
+from splitbrain.harness.campaigns.shrinking.candidates import Candidate, ScriptBuilder, SimulationBuilder
 from splitbrain.harness.campaigns.shrinking.idle_faults import list_idle_faults
-from splitbrain.harness.campaigns.shrinking.narrowing import (
+from splitbrain.harness.campaigns.shrinking.script_runs import ScriptExperiment
+from splitbrain.harness.campaigns.shrinking.search import Budget, Search
+from splitbrain.harness.campaigns.shrinking.suspects import (
     Suspect,
     list_first_guesses,
-    list_subsets,
     rank_suspects,
 )
-from splitbrain.harness.campaigns.shrinking.subsets import ScriptBuilder, SimulationBuilder
 from splitbrain.harness.history import History
 from splitbrain.harness.records.run import FailureRecord
 from splitbrain.harness.scenarios.fault_script import FaultScript, RecordedStep, ScriptStep
@@ -38,16 +40,51 @@ def test_the_fault_that_hit_the_operation_goes_first_and_alone():
     assert list_first_guesses(rank_suspects(suspects, LOST, hit_at=10.2))[0] == (suspects[10],)
 
 
-@pytest.mark.parametrize("size", [1, 2, 3])
+def build(faults):
+    return Candidate(ScriptExperiment(faults), faults, 0.0, build)
+
+
+def run_search(search, fails):
+    while rerun := search.choose(math.inf):
+        search.learn(rerun, "failed" if fails(rerun.candidate) else "passed", 1.0)
+    return [rerun.candidate.faults for rerun in search.reruns]
+
+
+@pytest.mark.parametrize("size", [0, 1, 2, 3])
 def test_subsets_lead_to_exactly_the_needed_faults(size):
     for needed in itertools.combinations(SUSPECTS, size):
-        best, passed = SUSPECTS, []
-        while subset := next((one for one in list_subsets(best, passed) if one not in passed), None):
-            if {*needed} <= {*subset}:
-                best = subset
-            else:
-                passed.append(subset)
-        assert best == needed
+        run_search(search := Search([build(SUSPECTS)], Budget()), lambda one: {*needed} <= {*one.faults})  # noqa: B023
+        assert search.best.faults == needed
+
+
+def test_a_failure_of_every_second_run_is_narrowed_to_its_faults():
+    search = Search([build(SUSPECTS[:1]), build(SUSPECTS[:3])], Budget(attempts=2))
+    tried = run_search(search, lambda one: SUSPECTS[1] in one.faults and search.count(one).attempts)
+    assert tried[:4] == [SUSPECTS[:1], SUSPECTS[:3]] * 2
+    assert search.best.faults == SUSPECTS[1:2]
+
+
+def test_parallel_reruns_differ_and_a_late_failure_does_not_replace_the_best():
+    first = [build(SUSPECTS[:1]), build(SUSPECTS[1:2]), build(SUSPECTS[:2])]
+    search = Search(first, Budget(attempts=2))
+    reruns = [*iter(lambda: search.choose(math.inf), None)]
+    assert [rerun.candidate for rerun in reruns] == first
+    for rerun in reruns:
+        search.learn(rerun, "failed", 1.0)
+    assert search.best is first[0] and search.choose(math.inf).candidate.faults == ()
+
+
+def test_a_rerun_without_a_verdict_uses_an_attempt_and_is_no_pass():
+    search = Search([undecided := build(SUSPECTS)], Budget())
+    search.learn(search.choose(math.inf), "no verdict", 1.0)
+    assert (search.is_finished, search.count(undecided).runs, search.best) == (True, 0, None)
+
+
+def test_a_rerun_that_is_too_long_gives_way_and_stays_due():
+    long, short = Candidate(None, SUSPECTS, 60.0), build(SUSPECTS[:1])
+    search = Search([long, short], Budget())
+    search.learn(rerun := search.choose(30.0), "passed", 1.0)
+    assert (rerun.candidate, search.choose(30.0), search.is_finished) == (short, None, False)
 
 
 def test_a_script_leaves_time_to_recover_where_faults_are_left_out():
@@ -59,8 +96,8 @@ def test_a_script_leaves_time_to_recover_where_faults_are_left_out():
     skew = ScriptStep(0, "start-clock", {"clocks": {"n1": {"offset": 60}}})
     base = Scenario(workload="set", world="netns", time_limit=20, script=FaultScript("", background=[skew]))
     builder = ScriptBuilder(base, recorded, LOST, None)
-    assert builder.list_first_reruns()[0].scenario.script.background == [skew]
-    alone = builder.build_rerun(builder.suspects[:1]).scenario
+    assert builder.list_first()[0].scenario.script.background == [skew]
+    alone = builder.build_scenario(builder.suspects[:1])
     validate(alone, Path())
     assert [(one.after, one.f) for one in alone.script.all_steps] == [(4, "start-kill"), (1, "stop-kill")]
     assert alone.time_limit < base.time_limit / 2
@@ -76,7 +113,7 @@ def test_a_simulated_rerun_keeps_no_effect_of_a_fault_that_it_leaves_out():
         departures=[PacketOrDiskFault("n1>n2 datagram", 3, "lost")],
     )
     builder = SimulationBuilder(recorded, LOST)
-    alone = builder.build_rerun(builder.suspects[:1]).scenario
+    alone = builder.build_scenario(builder.suspects[:1])
     assert (len(builder.suspects), alone.faults, alone.startup, alone.departures) == (3, kill, [], [])
 
 
@@ -125,7 +162,7 @@ def test_the_only_fault_of_a_run_comes_as_late_in_its_rerun():
         RecordedStep(18, ScriptStep(1, "stop-kill")),
     ]
     base = Scenario(workload="set", world="netns", time_limit=21, script=FaultScript(""))
-    first = ScriptBuilder(base, recorded, LOST, None).list_first_reruns()[0].scenario
+    first = ScriptBuilder(base, recorded, LOST, None).list_first()[0].scenario
     assert (first.script.steps[0].after, first.time_limit) == (17, 21)
 
 
@@ -138,8 +175,57 @@ def test_a_retry_drops_a_fault_that_never_fired_and_the_wait_for_a_line_that_nev
     ]
     base = Scenario(workload="set", world="netns", time_limit=20, script=FaultScript(""))
     builder = ScriptBuilder(base, [RecordedStep(*timed) for timed in enumerate(steps)], LOST, None)
-    missed = builder.build_rerun(builder.suspects)
-    retry = builder.build_retry(missed, list_idle_faults(missed.scenario, History([])))
-    for rerun in (retry, builder.build_rerun(retry.faults, retry)):
-        assert [(step.f, step.moment) for step in rerun.scenario.script.faults] == [("start-pause", "")]
-    assert builder.build_retry(retry, frozenset(["pause"])) is None
+    search = Search([whole := builder.select(builder.suspects)], Budget())
+    search.learn(search.choose(math.inf), "no verdict", 1.0, list_idle_faults(whole.scenario, History([])))
+    retry = search.choose(math.inf)
+    for candidate in (retry.candidate, retry.candidate.select(retry.candidate.faults)):
+        assert [(step.f, step.moment) for step in candidate.scenario.script.faults] == [("start-pause", "")]
+    search.learn(retry, "no verdict", 1.0, frozenset(["pause"]))
+    assert search.is_finished
+
+
+def test_the_rerun_of_one_cause_is_narrowed_with_the_symptom_and_the_suspects_of_another():
+    recorded = [
+        RecordedStep(at + end, ScriptStep(1, f"stop-{kind}" if end else f"start-{kind}", value))
+        for at, kind in ((1, "pause"), (3, "kill"))
+        for end, value in enumerate(({"nodes": ["n1"]}, None))
+    ]
+
+    def create_builder(symptom, at):
+        base = Scenario(workload="set", world="netns", time_limit=20, script=FaultScript(symptom))
+        return ScriptBuilder(base, recorded, FailureRecord(symptom=symptom, evidence="", at=at, seen=at))
+
+    loss, staleness = create_builder("lost-write", 4), create_builder("stale-read", 2)
+    earlier = loss.select(loss.suspects)
+    shared = earlier.rebind(staleness)
+    first = next(one.scenario for one in shared.list_smaller() if one.faults)
+    assert (shared.key, first.script.symptom, first.nemesis) == (earlier.key, "stale-read", "pause")
+
+
+def select_with_lucky_kill():
+    steps = [
+        ScriptStep(1, "start-kill", {"nodes": ["n1"]}, moment="log:elected"),
+        ScriptStep(1, "stop-kill"),
+        ScriptStep(1, "start-pause", {"nodes": ["n2"]}),
+        ScriptStep(1, "stop-pause"),
+    ]
+    base = Scenario(workload="set", world="netns", time_limit=20, script=FaultScript(""))
+    builder = ScriptBuilder(base, [RecordedStep(*timed) for timed in enumerate(steps)], LOST)
+    return builder.select(builder.suspects), frozenset(["kill (at log:elected)"])
+
+
+def test_a_trimmed_best_script_gets_no_trials_beyond_the_guaranteed_round():
+    whole, idle = select_with_lucky_kill()
+    search = Search([whole], Budget(measurements=1, round_size=1))
+    search.add_result(whole.trim(idle), "failed")
+    while rerun := search.choose(0.0):
+        search.learn(rerun, "passed", 1.0)
+    assert [rerun.is_measurement for rerun in search.reruns] == [False, True]
+
+
+def test_a_script_that_never_fails_is_measured_without_the_fault_that_it_keeps_missing():
+    whole, idle = select_with_lucky_kill()
+    search = Search([whole], Budget(measurements=2, round_size=2))
+    while rerun := search.choose(0.0):
+        search.learn(rerun, "passed" if rerun.candidate.idle else "no verdict", 1.0, idle)
+    assert (search.best, search.measured.idle, search.count_measurements().runs) == (None, idle, 2)

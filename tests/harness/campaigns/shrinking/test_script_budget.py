@@ -9,7 +9,8 @@ import pytest
 
 from splitbrain.harness import store
 from splitbrain.harness.campaigns.shrinking import script_runs
-from splitbrain.harness.campaigns.shrinking.candidates import list_initial_candidate_scripts
+from splitbrain.harness.campaigns.shrinking.reliability import list_first_scripts
+from splitbrain.harness.records.run import FailureRecord
 from splitbrain.harness.scenarios.fault_script import FaultScript
 from splitbrain.harness.scenarios.scenario import Scenario
 
@@ -38,7 +39,8 @@ def test_a_slow_start_costs_no_runs_within_three_times_the_budget(
 
 
 def test_no_first_candidate_for_a_race_asks_for_fewer_operations_than_its_run() -> None:
-    base = Scenario(workload="set", time_limit=24.0, rate=100.0, script=FaultScript("Lost"))
-    candidates = list_initial_candidate_scripts(base, [], None)
+    base = Scenario(workload="set", world="netns", time_limit=24.0, rate=100.0, script=FaultScript("Lost"))
+    failure = FailureRecord(symptom="lost-write", evidence="", at=9, seen=9)
+    candidates = [one.scenario for one in list_first_scripts(base, [], failure)]
     assert candidates[0].rate > base.rate
     assert min(one.rate * one.time_limit for one in candidates) == 2400

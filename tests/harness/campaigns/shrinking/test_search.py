@@ -4,60 +4,55 @@ from __future__ import annotations
 
 import heapq
 import math
-import pickle
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from itertools import count, pairwise
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 
-from splitbrain.harness.campaigns.shrinking.candidates import (
-    get_script,
-    list_initial_candidate_scripts,
-    sum_step_delay_seconds,
-)
-from splitbrain.harness.campaigns.shrinking.search import (
-    FAULTS_MAX,
-    REPLAY_SECONDS,
-    ScriptSearch,
-    TrialResult,
-    TrialsCannotRun,
-    run_search,
-)
+from splitbrain.harness.campaigns.shrinking import parallel, reliability
+from splitbrain.harness.campaigns.shrinking.reliability import FAULTS_MAX, is_reliable
+from splitbrain.harness.campaigns.shrinking.script_runs import REPLAY_SECONDS
+from splitbrain.harness.campaigns.shrinking.steps import copy_with_steps, get_script, sum_step_delay_seconds
+from splitbrain.harness.confirmation import RerunsCannotStart
+from splitbrain.harness.execution.pool import Ended, Observation
+from splitbrain.harness.records.run import FailureRecord
 from splitbrain.harness.scenarios.fault_script import FaultScript, RecordedStep, ScriptStep
 from splitbrain.harness.scenarios.scenario import Scenario
 
 OVERHEAD_SECONDS = 6.0
 SEEDS = range(20)
-BASE = Scenario(world="netns", workload="set", time_limit=30.0, rate=50.0, script=FaultScript("Lost writes"))
+BASE = Scenario(world="netns", workload="set", time_limit=30.0, rate=50.0, script=FaultScript("lost-write"))
 
 Bug = Callable[[Scenario], float]
 """Returns the probability that one trial of a script fails."""
 
 
-class FakeRunner:
+class FakePool:
     """Draws the results of trials, in virtual time."""
 
-    slots = 4
+    def __init__(self, bug, seed):
+        self._bug, self._random, self._numbers, self._running = bug, Random(seed), count(), []
+        self.now = 0.0
 
-    def __init__(self, bug: Bug, seed: int) -> None:
-        self._bug, self._random = bug, Random(seed)
-        self._now, self._numbers = 0.0, count()
-        self._running: list[tuple[float, int, TrialResult]] = []
+    @property
+    def has_room(self):
+        return len(self._running) < 4
 
-    def now(self) -> float:
-        return self._now
+    def observe(self, scenario):
+        has_symptom = self._random.random() < self._bug(scenario)
+        return Observation("invalid" if has_symptom else "valid", "", has_symptom=has_symptom)
 
-    def start(self, scenario: Scenario) -> None:
-        assert len(self._running) < self.slots
-        seconds = scenario.time_limit + OVERHEAD_SECONDS * self._random.uniform(0.8, 1.2)
-        copy = pickle.loads(pickle.dumps(scenario))  # as a worker process returns it
-        trial = TrialResult(copy, self._random.random() < self._bug(scenario), seconds)
-        heapq.heappush(self._running, (self._now + seconds, next(self._numbers), trial))
+    def start(self, experiment):
+        seconds = experiment.spec.time_limit + OVERHEAD_SECONDS * self._random.uniform(0.8, 1.2)
+        ended = Ended(next(self._numbers), self.observe(experiment.spec), seconds)
+        heapq.heappush(self._running, (self.now + seconds, ended))
+        return ended.number
 
-    def wait(self, seconds: float) -> list[TrialResult]:
-        self._now = min(self._now + seconds, self._running[0][0])
-        return [heapq.heappop(self._running)[2]] if self._running[0][0] <= self._now else []
+    def wait(self, seconds):
+        self.now = min(self.now + seconds, self._running[0][0])
+        return [heapq.heappop(self._running)[1]] if self._running[0][0] <= self.now else []
 
 
 def record(*faults: str) -> list[RecordedStep]:
@@ -96,12 +91,24 @@ def race(scenario: Scenario) -> float:
     return 1 - math.exp(-scenario.rate * scenario.time_limit / 3000)
 
 
-def shrink(
-    bug: Bug, seed: int, anomaly: tuple[float, float] | None = AFTER_THE_KILL, budget: float = 600.0
-) -> tuple[ScriptSearch, FakeRunner]:
-    search, runner = ScriptSearch(list_initial_candidate_scripts(BASE, RUN, anomaly)), FakeRunner(bug, seed)
-    run_search(search, runner, budget)
-    return search, runner
+def list_first(anomaly=AFTER_THE_KILL, run=RUN):
+    at, seen = anomaly or (40.0, 40.0)
+    failure = FailureRecord(symptom="lost-write", evidence="", at=at, seen=seen)
+    return reliability.list_first_scripts(BASE, run, failure)
+
+
+def shrink(bug, seed=0, first=None, budget=600.0, runs_max=None, pool_class=FakePool):
+    search, pool = reliability.create_search(first or list_first(), budget, runs_max), pool_class(bug, seed)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(parallel, "time", SimpleNamespace(monotonic=lambda: pool.now))
+        ended = parallel.run_search(search, pool, lambda seen: seen.has_symptom)
+        pool.reported = [rerun for some in ended for rerun, _ in some]
+    return search, pool
+
+
+@pytest.fixture(autouse=True)
+def capable_machine(monkeypatch):
+    monkeypatch.setattr(reliability, "can_inject_script_faults", lambda scenario: True)
 
 
 def compute_replay_probability(bug: Bug, scenario: Scenario) -> float:
@@ -122,62 +129,57 @@ def compute_replay_probability(bug: Bug, scenario: Scenario) -> float:
 def test_a_rare_failure_mostly_becomes_a_short_script_that_fails_in_nine_of_ten_replays(
     bug: Bug, anomaly: tuple[float, float] | None
 ) -> None:
-    assert (
-        compute_replay_probability(bug, list_initial_candidate_scripts(BASE, RUN, None)[0]) < 0.4
-    )  # the whole run
-    results = [search.best.scenario for seed in SEEDS if (search := shrink(bug, seed, anomaly)[0]).best]
+    assert compute_replay_probability(bug, copy_with_steps(BASE, [one.step for one in RUN])) < 0.4
+    searches = [shrink(bug, seed, list_first(anomaly))[0] for seed in SEEDS]
+    results = [search.best.scenario for search in searches if search.best]
     short = [one for one in results if len(get_script(one).faults) <= FAULTS_MAX]
     assert sum(compute_replay_probability(bug, one) >= 0.9 for one in short) >= 0.75 * len(SEEDS)
 
 
 def test_a_certain_failure_loses_its_nodes_and_time_and_ends_the_search_early() -> None:
-    search, runner = shrink(lambda one: float("kill" in one.nemesis and one.nodes >= 3), 0)
-    assert search.best is not None and search.is_best_script_reliable()
+    search, pool = shrink(lambda one: float("kill" in one.nemesis and one.nodes >= 3), 0)
+    assert search.best is not None and is_reliable(search)
     assert (search.best.scenario.describe_size(), search.best.scenario.time_limit) == (
         "3 nodes, 1 fault",
         3.0,
     )
-    assert search.best.failures == search.best.runs >= 10
-    assert runner.now() < 400
+    assert search.count(search.best).failures == search.count(search.best).runs >= 10
+    assert pool.now < 400
 
 
 @pytest.mark.parametrize("is_possible", [True, False])
-def test_a_lucky_kill_becomes_a_kill_at_a_held_write_where_that_can_be_injected(is_possible: bool) -> None:
+def test_a_lucky_kill_becomes_a_kill_at_a_held_write_where_that_can_be_injected(is_possible, monkeypatch):
     def bug(scenario: Scenario) -> float:
         faults = get_script(scenario).faults
         is_held = any(step.value.get("call") == "write" for step in faults)
         return 0.95 if is_held else 0.3 * ("kill" in scenario.nemesis)
 
-    first = list_initial_candidate_scripts(BASE, RUN, AFTER_THE_KILL)
-    search = ScriptSearch(first, lambda scenario: is_possible or "syscall" not in scenario.nemesis)
-    run_search(search, FakeRunner(bug, 0), 600.0)
+    monkeypatch.setattr(reliability, "can_inject_script_faults", lambda scenario: is_possible)
+    search, _ = shrink(bug)
     assert search.best is not None
     assert ("syscall" in search.best.scenario.nemesis) == is_possible
 
 
 def test_every_trial_is_counted_for_the_candidate_that_was_chosen() -> None:
-    [only] = list_initial_candidate_scripts(BASE, RUN, AFTER_THE_KILL)[:1]
-    search = ScriptSearch([only])
-    run_search(search, FakeRunner(lambda scenario: 1.0, 0), 600.0, trials_max=1)
-    assert search.best is not None and search.best.scenario is only
-    assert (search.best.runs, search.best.running) == (1, 0)
+    [only] = list_first()[:1]
+    search, _ = shrink(lambda scenario: 1.0, first=[only], runs_max=1)
+    assert search.best is only and search.count(only).results == ["failed"]
 
 
 def test_the_first_trial_has_only_the_fault_before_the_anomaly() -> None:
-    first = ScriptSearch(list_initial_candidate_scripts(BASE, RUN, AFTER_THE_KILL)).choose_next_script()
-    assert first is not None
+    first = reliability.create_search(list_first(), 600.0).choose(600.0).candidate.scenario
     assert [step.f for step in get_script(first).steps] == ["start-kill", "stop-kill"]
 
 
 def test_a_loss_that_only_the_final_read_shows_is_blamed_on_the_fault_after_the_write() -> None:
-    assert list_initial_candidate_scripts(BASE, RUN, (12.5, 40.0))[0].nemesis == "kill"
+    assert list_first((12.5, 40.0))[0].scenario.nemesis == "kill"
 
 
 def test_a_failure_that_never_returns_gives_no_script_within_the_budget() -> None:
-    search, runner = shrink(lambda scenario: 0.0, 0, budget=200.0)
+    search, pool = shrink(lambda scenario: 0.0, 0, budget=200.0)
     assert search.best is None
-    assert 170 < runner.now() <= 200
-    assert len({repr(trial.scenario) for trial in search.trials}) >= 10
+    assert 170 < pool.now <= 200
+    assert len({rerun.candidate.key for rerun in search.reruns}) >= 10
 
 
 def test_a_lucky_script_does_not_stay_the_best() -> None:
@@ -194,28 +196,21 @@ def test_a_lucky_script_does_not_stay_the_best() -> None:
 
 
 def test_trials_that_cannot_start_end_the_search() -> None:
-    class Broken(FakeRunner):
-        def wait(self, seconds: float) -> list[TrialResult]:
-            return [
-                TrialResult(one.scenario, False, 1.0, "n1 exited", False) for one in super().wait(seconds)
-            ]
+    class Broken(FakePool):
+        def observe(self, scenario):
+            return Observation("setup failed", "n1 exited")
 
-    with pytest.raises(TrialsCannotRun, match="did not start: n1 exited"):
-        run_search(ScriptSearch(list_initial_candidate_scripts(BASE, RUN, None)), Broken(race, 0), 600.0)
+    with pytest.raises(RerunsCannotStart, match="no rerun could start: n1 exited"):
+        shrink(race, pool_class=Broken)
 
 
 def test_the_number_of_trials_can_be_limited_and_each_is_reported() -> None:
-    search, reported = ScriptSearch(list_initial_candidate_scripts(BASE, RUN, None)), list[TrialResult]()
-
-    def report(trials: Sequence[TrialResult]) -> None:
-        reported.extend(trials)
-
-    run_search(search, FakeRunner(race, 0), 600.0, report, trials_max=7)
-    assert reported == search.trials and len(reported) == 7
+    search, pool = shrink(race, runs_max=7)
+    assert {*pool.reported} == {*search.reruns} and len(pool.reported) == 7
 
 
 def test_the_second_trial_finds_a_race_without_faults_on_three_nodes() -> None:
-    second = list_initial_candidate_scripts(BASE, RUN, AFTER_THE_KILL)[1]
+    second = list_first()[1].scenario
     assert second.describe_size() == "3 nodes, 0 faults" and race(second) > 0.8
 
 
@@ -225,16 +220,13 @@ def test_a_fault_that_only_just_outlasts_a_timeout_is_made_longer() -> None:
         return 0.0 if seconds < 4 else 0.25 if seconds < 5 else 1.0
 
     run = [RUN[0], RecordedStep(5.0, ScriptStep(4.0, "stop-pause"))]
-    search = ScriptSearch(list_initial_candidate_scripts(BASE, run, (4.9, 4.9)))
-    run_search(search, FakeRunner(bug, 0), 600.0)
+    search, _ = shrink(bug, first=list_first((4.9, 4.9), run))
     assert search.best is not None and bug(search.best.scenario) == 1.0
 
 
-@pytest.mark.parametrize(("has_verdict", "runs"), [(True, 2), (False, 1)])
-def test_a_scripts_rate_counts_only_trials_with_a_verdict(has_verdict: bool, runs: int) -> None:
-    search = ScriptSearch(list_initial_candidate_scripts(BASE, RUN, None))
-    for has_symptom in (True, False):
-        script = search.choose_next_script(only_best=True)
-        assert script is not None
-        search.record_trial(TrialResult(script, has_symptom, 20.0, has_verdict=has_symptom or has_verdict))
-    assert search.best is not None and (search.best.failures, search.best.runs) == (1, runs)
+@pytest.mark.parametrize(("result", "runs"), [("passed", 2), ("no verdict", 1)])
+def test_a_scripts_rate_counts_only_trials_with_a_verdict(result, runs):
+    search = reliability.create_search(first := list_first(), 600.0)
+    search.add_result(first[0], "failed")
+    search.add_result(first[0], result)
+    assert (search.count(search.best).failures, search.count(search.best).runs) == (1, runs)

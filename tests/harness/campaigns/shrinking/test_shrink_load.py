@@ -1,7 +1,7 @@
 """Shrinking on a machine that is too busy to start clusters."""
 
 import os
-from contextlib import closing, suppress
+from contextlib import suppress
 from multiprocessing.connection import Connection
 from threading import Thread
 from types import SimpleNamespace
@@ -46,27 +46,31 @@ def machine(monkeypatch, tmp_path):
 
 
 def test_trials_are_admitted_as_the_load_allows(machine, tmp_path):
-    with closing(script_runs.ParallelTrialRunner(4, tmp_path, follows_load=True)) as runner:
-        runner.start(SCRIPT)
-        runner.start(SCRIPT)
-        for machine.is_idle, slots in ((False, 2), (True, 3)):
-            runner.wait(0)
-            assert runner.slots == slots
+    with script_runs.open_scratch_pool(4, tmp_path, follows_load=True) as pool:
+        pool.start(script_runs.ScriptExperiment(SCRIPT))
+        pool.start(script_runs.ScriptExperiment(SCRIPT))
+        for machine.is_idle in (False, True):
+            pool.wait(0)
+            assert pool.has_room == machine.is_idle
 
 
 def test_a_failed_start_on_a_busy_machine_leaves_one_trial_at_a_time(machine, tmp_path):
     machine.result = "setup failed"
-    with closing(script_runs.ParallelTrialRunner(4, tmp_path, follows_load=True)) as runner:
-        runner.start(SCRIPT)
-        while not runner.wait(1):
+    with script_runs.open_scratch_pool(4, tmp_path, follows_load=True) as pool:
+        pool.start(script_runs.ScriptExperiment(SCRIPT))
+        while not pool.wait(1):
             pass
-        assert runner.slots == 1
+        machine.result = None
+        pool.start(script_runs.ScriptExperiment(SCRIPT))
+        assert not pool.has_room
 
 
-@pytest.mark.parametrize(("outcome", "code"), [("setup failed", 5), ("unknown", 2)])
-def test_a_failure_is_not_called_fixed_without_a_verdict(outcome, code, machine, tmp_path, capsys):
+@pytest.mark.parametrize(
+    ("outcome", "code", "why"), [("setup failed", 5, "no rerun could start"), ("unknown", 2, "no trial ran")]
+)
+def test_a_failure_is_not_called_fixed_without_a_verdict(outcome, code, why, machine, tmp_path, capsys):
     machine.result = outcome
     write(SCRIPT, tmp_path / "script.json")
     assert main(["shrink", "--jobs=2", "--runs=1", str(tmp_path / "script.json")]) == code
-    last = capsys.readouterr().err.splitlines()[-1]
-    assert "no trial ran" in last and "--jobs=1" in last and "fixed" not in last
+    last = capsys.readouterr().err.rpartition("splitbrain shrink:")[2]
+    assert why in last and "--jobs=1" in last and "fixed" not in last

@@ -14,9 +14,9 @@ import pytest
 
 from splitbrain.harness import store
 from splitbrain.harness.campaigns.shrinking import script_runs
-from splitbrain.harness.campaigns.shrinking.candidates import get_script
 from splitbrain.harness.campaigns.shrinking.script_formatting import format_script_as_pytest_test
 from splitbrain.harness.campaigns.shrinking.script_runs import repeat_script, run_script
+from splitbrain.harness.campaigns.shrinking.steps import get_script
 from splitbrain.harness.cli import main
 from splitbrain.harness.history import History
 from splitbrain.harness.scenarios.fault_script import FaultScript, ScriptStep

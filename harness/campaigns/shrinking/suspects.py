@@ -1,7 +1,4 @@
-"""Chooses the sets of faults with which to rerun a failure, when there is time for only a few runs.
-
-`harness.campaigns.shrinking.search` measures each candidate many times. Here each gets one run, so only a
-failure is evidence: it shows that a set is enough. A pass merely moves the set's subsets back in the order.
+"""Ranks the faults of a failed run, and chooses the sets of them that are worth a rerun.
 
 A *suspect* is one fault of the failed run. Every sequence of suspects has the most likely cause first.
 """
@@ -9,8 +6,8 @@ A *suspect* is one fault of the failed run. Every sequence of suspects has the m
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
 
 from splitbrain.harness.faults.kinds import get_fault_kind
 from splitbrain.harness.records.failure_kinds import CRASH, get_kind, get_row
@@ -22,19 +19,20 @@ _UNLIKELY_SECONDS = 3.0
 """What is added to a fault's distance from the failure if its kind or its time fits badly."""
 
 
-@dataclass(frozen=True, slots=True)
-class Suspect:
-    """One fault of a failed run."""
+class Suspect(NamedTuple):
+    """One fault of a failed run, or several that a search leaves out only together."""
 
     position: int
     """Identifies the fault among the run's steps."""
     kind: str
-    began: float
-    ended: float
+    began: float = 0.0
+    ended: float = 0.0
     action: str = ""
     """Tells apart the faults of a kind that do different things, such as "delay" and "lose-response"."""
     is_background: bool = False
     """Whether the fault sets the scene for the whole run, so that its time says nothing."""
+    names: frozenset[str] = frozenset()
+    """Its names in a script, under which a rerun reports that it did not fire."""
 
 
 Suspects = tuple[Suspect, ...]
@@ -79,19 +77,20 @@ def list_first_guesses(suspects: Suspects) -> list[Suspects]:
     return [guess + background for guess in dict.fromkeys(guesses) if guess]
 
 
-def list_subsets(failed: Suspects, passed: Collection[Suspects]) -> list[Suspects]:
+def list_subsets(failed: Suspects) -> list[Suspects]:
     """Return the smaller sets to try after a rerun with the faults `failed` has shown the failure."""
-    subsets = (one for one in dict.fromkeys(_iter_subsets(failed)) if 0 < len(one) < len(failed))
-    return sorted(subsets, key=lambda one: any({*one} <= {*other} for other in passed))
+    return [one for one in dict.fromkeys(_iter_subsets(failed)) if len(one) < len(failed)]
 
 
 def _iter_subsets(failed: Suspects) -> Iterator[Suspects]:
     """Yield subsets that tell first which kinds matter, and then, by delta debugging, which faults."""
     kinds = _group_by_kind(failed)
+    yield ()
     if kinds and len(kinds[0]) <= _GUESS_SIZE:
         yield failed[:1]
     yield from kinds[:2]
     yield failed[: math.ceil(len(failed) / 2)]
+    yield from kinds[2:]
     yield from (tuple(one for one in failed if one not in kind) for kind in reversed(kinds))
     size = len(failed)
     while size > 1:
