@@ -135,7 +135,7 @@ class ServiceOverTime:
     client_restart_seconds: float | None = None
     """From when on the run restarts a failing client program. Errors that last until then may be its own."""
     is_advisory: bool = False
-    """True for a run of an earlier release, which keeps its verdict. A failure is then only reported."""
+    """True for a stored run that could not collect evidence. A failure is then only reported."""
     is_required: bool = True
     """False for a replay, in which a doubt is only reported."""
 

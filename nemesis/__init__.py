@@ -62,27 +62,16 @@ The start of a plan's fault also has its label as `planned fault`, and the secon
 
 from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.nemesis.catalogue import list_nemesis_factories, list_unsurvivable_fault_factories
-from splitbrain.nemesis.composition import (
-    NONE,
-    ComposedNemesis,
-    build_seeded_package,
-    compose,
-    describe_missing_capabilities,
-)
-from splitbrain.nemesis.factory import Factory
+from splitbrain.nemesis.composition import NONE, compose
 from splitbrain.nemesis.schedule import FaultTiming
 from splitbrain.nemesis.selection import build_package
 
 __all__ = (
     "NONE",
-    "ComposedNemesis",
-    "Factory",
     "FaultTiming",
     "NemesisError",
     "build_package",
-    "build_seeded_package",
     "compose",
-    "describe_missing_capabilities",
     "list_nemesis_factories",
     "list_unsurvivable_fault_factories",
 )

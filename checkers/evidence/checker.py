@@ -45,7 +45,7 @@ class EvidenceForPass:
     """Whether the faults may rightly have stopped the system, and with it the evidence."""
     time_limit_min: float = 0.0
     is_advisory: bool = False
-    """True for a run of an earlier release, which keeps its verdict. Every finding is then only reported."""
+    """True for a stored run that could not collect evidence. Every finding is then only reported."""
     recovery_origin: str = ""
     """Where `recovery_seconds` comes from, such as "the default of `recovery`"."""
     lag_advice: str = ""

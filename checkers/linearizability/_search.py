@@ -29,23 +29,19 @@ from numpy.typing import NDArray
 
 from splitbrain.checkers.linearizability import _configurations as kernel
 from splitbrain.checkers.linearizability._configurations import (
-    CAS,
     FAILED_CAS,
     READ,
     TABLE,
     TABLE_READ_ONLY,
-    WRITE,
 )
 from splitbrain.checkers.linearizability._simplify import SearchArrays, build_search_arrays
 from splitbrain.harness.kernels.timing import read_checker_clock
 
 __all__ = [
-    "CAS",
     "FAILED_CAS",
     "READ",
     "TABLE",
     "TABLE_READ_ONLY",
-    "WRITE",
     "SearchProblem",
     "SearchResult",
     "search_for_linearization",

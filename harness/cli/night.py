@@ -292,12 +292,6 @@ def _print_summary(view: NightView, folder: Path, *, is_verbose: bool) -> None:
     _print_fallback_notices(view.records)
 
 
-def add_failures(document: machine_output.Document, root: Path, folder: Path) -> None:
-    """Add the list of failures of the night or hunt in `folder` to the output of `--json`."""
-    if view := read_night_view(root, folder):
-        machine_output.add_failures(document, view, partial(list_trust_flags, view))
-
-
 def _print_fallback_notices(records: Iterable[NightRecord]) -> None:
     for notice in format_fallback_notices(cause for one in records for cause in one.list_fallbacks()):
         print_line(notice)

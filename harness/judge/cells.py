@@ -52,10 +52,6 @@ def judge_cell(entry: EntryRecord) -> CellStatus:
     return "passed"
 
 
-def has_verdict(entry: EntryRecord) -> bool:
-    return judge_cell(entry) in ("failed", "known", "passed")
-
-
 def is_about_unserved_majority(verdict: Verdict) -> bool:
     return any(evidence.kind == "majority-unserved" for evidence in verdict.evidence)
 

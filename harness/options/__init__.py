@@ -19,12 +19,10 @@ from splitbrain.harness.options.parsing import list_non_default_arguments as lis
 from splitbrain.harness.options.parsing import parse_options as parse_options
 from splitbrain.harness.options.parsing import parse_run_options as parse_run_options
 from splitbrain.harness.options.parsing import read_options as read_options
-from splitbrain.harness.options.table import IN_MEMORY as IN_MEMORY
 from splitbrain.harness.options.table import REAL_WORLD as REAL_WORLD
 from splitbrain.harness.options.table import SIMULATED_WORLD as SIMULATED_WORLD
 from splitbrain.harness.options.table import TABLE as TABLE
 from splitbrain.harness.options.table import Command as Command
-from splitbrain.harness.options.table import Option as Option
 from splitbrain.harness.options.table import RunOptions as RunOptions
 from splitbrain.harness.options.table import WrongOption as WrongOption
 from splitbrain.harness.options.table import get_default_node_count as get_default_node_count

@@ -30,7 +30,6 @@ Command = Literal["test", "night", "hunt", "plan", "sweep", "shrink"]
 
 REAL_WORLD = "netns"
 SIMULATED_WORLD = "sim"
-IN_MEMORY = "memory"
 """The name of both a world and the system that is made for it."""
 
 _EVERYWHERE: tuple[Command, ...] = ("test", "night", "hunt", "plan", "sweep", "shrink")

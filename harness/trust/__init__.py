@@ -11,7 +11,6 @@ caller is already code.
 """
 
 from splitbrain.harness.trust.checks import (
-    NAME_MAX,
     TrustRequired,
     check_component_is_allowed,
     check_nemeses_are_allowed,
@@ -20,7 +19,6 @@ from splitbrain.harness.trust.checks import (
 )
 
 __all__ = [
-    "NAME_MAX",
     "TrustRequired",
     "check_component_is_allowed",
     "check_nemeses_are_allowed",

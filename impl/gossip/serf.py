@@ -25,13 +25,13 @@ from .config import Config
 from .copy_on_write import CopyOnWriteDict
 from .effects import Address, Query, QueryResult, UserEvent
 from .errors import InvalidName, MalformedMessage, PayloadTooLarge
-from .serf_membership import LAMPORT_STEP_MAX, LamportClock, SerfMembership
+from .serf_membership import LamportClock, SerfMembership
 from .serf_messages import EventMessage, EventsAtLamportTime, JoinIntent, LeaveIntent, SerfPushPullState
 from .table import Node
 from .timers import Timer
 from .wire import ALIVE
 
-__all__ = ["LAMPORT_STEP_MAX", "NAME_BYTES_MAX", "Gossip", "LamportClock", "join_pool_without_messages"]
+__all__ = ["NAME_BYTES_MAX", "Gossip", "LamportClock", "join_pool_without_messages"]
 
 NAME_BYTES_MAX = 128
 _PROTOCOL_RELAY = 5

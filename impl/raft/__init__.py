@@ -35,7 +35,6 @@ from splitbrain.impl.raft.errors import (
     MisdirectedMessage,
     NotLeader,
     ProposalRefused,
-    RaftError,
     TransferRefused,
 )
 from splitbrain.impl.raft.membership import (
@@ -94,7 +93,6 @@ __all__ = [
     "PreVoteReply",
     "ProposalRefused",
     "Raft",
-    "RaftError",
     "RemoveServer",
     "RequestPreVote",
     "RequestVote",

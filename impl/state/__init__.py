@@ -13,7 +13,7 @@ commands, and `machine` combines them. `impl.features` defines the actual tables
 """
 
 from splitbrain.impl.state.errors import GarbledCommand, GarbledSnapshot, IndexOutOfOrder, StateError
-from splitbrain.impl.state.machine import StateMachine, StateView
+from splitbrain.impl.state.machine import StateMachine
 from splitbrain.impl.state.requests import (
     AnyCommand,
     Command,
@@ -22,7 +22,7 @@ from splitbrain.impl.state.requests import (
     Unsigned,
     encode_command,
 )
-from splitbrain.impl.state.store import Store, Table, TableSchema
+from splitbrain.impl.state.store import Store, TableSchema
 from splitbrain.impl.state.watches import Watch, WatchRegistry
 
 __all__ = [
@@ -35,9 +35,7 @@ __all__ = [
     "Query",
     "StateError",
     "StateMachine",
-    "StateView",
     "Store",
-    "Table",
     "TableSchema",
     "Unsigned",
     "Watch",

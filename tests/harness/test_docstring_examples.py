@@ -16,11 +16,11 @@ import pytest
 import splitbrain
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.checkers.linearizability.models import Model
-from splitbrain.harness.generator.simulate import simulate_successes
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.systems.support.http import HttpResponse
 from tests.docs import generate_api
+from tests.support.simulated_systems import simulate_successes
 
 
 def run_example(owner, namespace):

@@ -15,7 +15,6 @@ from splitbrain import nemesis
 from splitbrain.harness import generator as gen
 from splitbrain.harness.faults.kinds import KINDS, decode_record
 from splitbrain.harness.generator import Operation
-from splitbrain.harness.generator.simulate import filter_invocations, simulate_successes
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.memory.adapter import Memory
 from splitbrain.harness.test import Environment, Package
@@ -25,6 +24,7 @@ from splitbrain.harness.worlds.real.disk_faults import DISK_CAPABILITIES
 from splitbrain.nemesis.simple import SimpleNemesis
 from tests.support.nemeses import ALL, Watched, on_cluster, package, starts
 from tests.support.privileges import require_fuse
+from tests.support.simulated_systems import filter_invocations, simulate_successes
 
 # Disks
 

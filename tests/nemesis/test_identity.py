@@ -25,12 +25,12 @@ from splitbrain.harness.worlds.conformance.suite import PATIENCE_SECONDS
 from splitbrain.harness.worlds.netns.cluster import Netns
 from splitbrain.harness.worlds.shapes import combine_shapes
 from splitbrain.harness.worlds.sim import Sim
-from splitbrain.harness.worlds.sim.probe import ARGV
 from splitbrain.nemesis import FaultTiming
 from splitbrain.nemesis.catalogue import list_all_factories
 from splitbrain.nemesis.custom import load_user_nemesis_factory
 from tests.nemesis.probe_system import ProbeSystem
 from tests.support.nemeses import ALL, Watched
+from tests.support.simulated_probe import ARGV
 
 NODES = ("n1", "n2", "n3")
 LINKS = [*permutations(NODES, 2)]

@@ -8,12 +8,12 @@ import pytest
 
 from splitbrain import nemesis
 from splitbrain.harness import generator as gen
-from splitbrain.harness.generator.simulate import filter_invocations, simulate_successes
 from splitbrain.harness.history import NEMESIS, History, Op
 from splitbrain.harness.test import Package
 from splitbrain.harness.worlds import CAPABILITIES
 from splitbrain.nemesis import FaultTiming, NemesisError
 from tests.support import sessions
+from tests.support.simulated_systems import filter_invocations, simulate_successes
 
 SUITE = Path(__file__).parents[2] / "harness" / "test_promises.py"
 

@@ -16,7 +16,6 @@ from splitbrain import nemesis
 from splitbrain.harness import generator as gen
 from splitbrain.harness.faults.operations import CHECK_OFFSETS
 from splitbrain.harness.generator import Operation
-from splitbrain.harness.generator.simulate import filter_invocations, simulate_successes
 from splitbrain.harness.systems import Options, System
 from splitbrain.harness.systems.memory.adapter import Memory as MemorySystem
 from splitbrain.harness.test import Environment, Package
@@ -28,6 +27,7 @@ from splitbrain.nemesis.partition import TARGETS as PARTITION_TARGETS
 from splitbrain.nemesis.targets import PROCESS_TARGETS
 from splitbrain.workloads.register import Register
 from tests.support.nemeses import ALL, NODES, Watched, on_cluster, package, starts
+from tests.support.simulated_systems import filter_invocations, simulate_successes
 
 SIMULATED = ALL - {"jitter", "corruption", "bandwidth", "protocols"}
 """What worlds can do whose links are no kernel's."""

@@ -14,7 +14,6 @@ from splitbrain.harness.faults.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.faults.operations import parse_fault_name
 from splitbrain.harness.faults.plan import PlannedFault
 from splitbrain.harness.faults.plan_text import parse_place
-from splitbrain.harness.generator.simulate import filter_invocations, simulate_successes
 from splitbrain.harness.history import Op
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.memory.adapter import Memory as MemorySystem
@@ -23,6 +22,7 @@ from splitbrain.harness.worlds import CAPABILITIES, Link, Shape
 from splitbrain.harness.worlds.memory import MemoryCluster
 from splitbrain.nemesis import moments
 from splitbrain.nemesis.aiming import AimedFault, RecentEvents
+from tests.support.simulated_systems import filter_invocations, simulate_successes
 
 ALL = frozenset(CAPABILITIES) - SYSCALL_CAPABILITIES
 """The capabilities that clusters without real processes can stand in for."""

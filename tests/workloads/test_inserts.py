@@ -3,8 +3,8 @@
 from collections import defaultdict
 
 from splitbrain.harness.generator import clients
-from splitbrain.harness.generator.simulate import filter_invocations, simulate_instant_successes
 from splitbrain.workloads.inserts import KEYS_AT_A_TIME, WRITES_PER_KEY, Inserts
+from tests.support.simulated_systems import filter_invocations, simulate_instant_successes
 
 
 def test_every_client_writes_and_each_key_gets_a_few_unique_elements():

@@ -10,9 +10,10 @@ import pytest
 
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Source
-from splitbrain.harness.generator.simulate import filter_invocations, simulate
+from splitbrain.harness.generator.simulate import simulate
 from splitbrain.harness.history import Op
 from splitbrain.workloads.services import SERVICES, WAIT, BlockingQueryGenerator, ServiceGenerator
+from tests.support.simulated_systems import filter_invocations
 
 CONCURRENCY = 6
 

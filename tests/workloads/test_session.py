@@ -8,13 +8,9 @@ from typing import Any
 
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation
-from splitbrain.harness.generator.simulate import (
-    filter_invocations,
-    simulate_mixed_outcomes,
-    simulate_successes,
-)
 from splitbrain.harness.history import Op, VersionedValue
 from splitbrain.workloads.session import KEYS, Session, SessionClient, SessionGenerator
+from tests.support.simulated_systems import filter_invocations, simulate_mixed_outcomes, simulate_successes
 
 
 def events(count: int, simulated: Any = simulate_successes) -> list[Op]:

@@ -11,12 +11,7 @@ import pytest
 
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation
-from splitbrain.harness.generator.simulate import (
-    filter_invocations,
-    simulate,
-    simulate_mixed_outcomes,
-    simulate_successes,
-)
+from splitbrain.harness.generator.simulate import simulate
 from splitbrain.harness.history import Op, OpType, VersionedValue
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Indeterminate, Refused
@@ -30,6 +25,7 @@ from splitbrain.workloads._transactions import (
     create_transaction_generator,
     get_consistency_models,
 )
+from tests.support.simulated_systems import filter_invocations, simulate_mixed_outcomes, simulate_successes
 
 CONCURRENCY = 6
 

@@ -10,9 +10,10 @@ import msgspec
 
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation
-from splitbrain.harness.generator.simulate import filter_invocations, simulate
+from splitbrain.harness.generator.simulate import simulate
 from splitbrain.harness.history import Op, VersionedValue
 from splitbrain.workloads.watch import PACES, WAIT, WatchClient, WatchGenerator
+from tests.support.simulated_systems import filter_invocations
 
 CONCURRENCY = 10
 WATCHERS = range(CONCURRENCY // 2, CONCURRENCY)

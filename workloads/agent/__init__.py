@@ -11,12 +11,6 @@ lapse. After the faults a run goes through these stages, because the slowest tim
 The modules of `checkers.agent` describe the operations.
 """
 
-from splitbrain.workloads.agent.workload import (
-    BUSY_RATE,
-    BUSY_SECONDS,
-    IDLE_RATE,
-    MARGIN_SECONDS,
-    AgentWorkload,
-)
+from splitbrain.workloads.agent.workload import AgentWorkload
 
-__all__ = ["BUSY_RATE", "BUSY_SECONDS", "IDLE_RATE", "MARGIN_SECONDS", "AgentWorkload"]
+__all__ = ["AgentWorkload"]

@@ -7,22 +7,6 @@ with `--servers` or `--datacenters`.
 `checkers.agent.tokens` describes the operations. `ping` reads as administrator.
 """
 
-from splitbrain.workloads.tokens.workload import (
-    EXPIRING,
-    LIFETIME_SECONDS,
-    RECENT,
-    REVOCATION_SECONDS,
-    SETTLED_SECONDS,
-    USE_RATE,
-    TokensWorkload,
-)
+from splitbrain.workloads.tokens.workload import TokensWorkload
 
-__all__ = [
-    "EXPIRING",
-    "LIFETIME_SECONDS",
-    "RECENT",
-    "REVOCATION_SECONDS",
-    "SETTLED_SECONDS",
-    "USE_RATE",
-    "TokensWorkload",
-]
+__all__ = ["TokensWorkload"]

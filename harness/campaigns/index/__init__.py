@@ -14,6 +14,6 @@ Rules
 3. All links are relative, so a store can be moved.
 """
 
-from splitbrain.harness.campaigns.index.updates import JUNIT, SUMMARY, exists, update, update_or_print_error
+from splitbrain.harness.campaigns.index.updates import exists, update, update_or_print_error
 
-__all__ = ["JUNIT", "SUMMARY", "exists", "update", "update_or_print_error"]
+__all__ = ["exists", "update", "update_or_print_error"]

@@ -442,14 +442,6 @@ def format_failure_counts(statuses: Iterable[str]) -> str:
     return ", ".join(parts)
 
 
-def format_progress_line(record: NightRecord, trial_index: int, run_index: int) -> str:
-    """Return the progress line for a hunt's run that has just been checked.
-
-    `trial_index` identifies the trial. `run_index` is 0 for its first run, and 1 or more for a rerun.
-    """
-    return format_run_line(record, trial_index, record.entries[trial_index].trial_runs[run_index])
-
-
 def format_run_line(record: NightRecord, trial_index: int, run: RunRecord) -> str:
     """Return the progress line for any checked run of a trial, also a control or a failed set-up."""
     entry = record.entries[trial_index]

@@ -10,7 +10,7 @@ A simple kind acts on whole nodes. To add one, write a module like `terminate.py
 Checkers load this package, so it imports the worlds and asyncio only where it uses them.
 """
 
-from splitbrain.harness.faults.kinds.base import FaultId, FaultKind, RestartTiming
+from splitbrain.harness.faults.kinds.base import FaultId, FaultKind
 from splitbrain.harness.faults.kinds.catalogue import (
     KINDS,
     STARTUP_KINDS,
@@ -18,21 +18,13 @@ from splitbrain.harness.faults.kinds.catalogue import (
     get_fault_kind,
 )
 from splitbrain.harness.faults.kinds.clock import CLOCK, ClockRecord
-from splitbrain.harness.faults.kinds.disks import (
-    BROKEN_DISK,
-    CRASH_POINT,
-    DISK,
-    STALLED_DISK,
-    CrashPointRecord,
-)
-from splitbrain.harness.faults.kinds.limits import DESCRIPTORS, MEMORY, PROCESSOR
+from splitbrain.harness.faults.kinds.disks import CRASH_POINT, DISK, STALLED_DISK, CrashPointRecord
 from splitbrain.harness.faults.kinds.links import NETWORK, PARTITION, NetworkRecord, PartitionRecord
 from splitbrain.harness.faults.kinds.operators import MAINTENANCE, MEMBERSHIP, UPGRADE, ActionRecord
-from splitbrain.harness.faults.kinds.processes import HELD_PAUSE, KILL, PAUSE, POWER
+from splitbrain.harness.faults.kinds.processes import KILL, PAUSE, POWER
 from splitbrain.harness.faults.kinds.record import FaultRecord
 from splitbrain.harness.faults.kinds.traps import (
     GOROUTINE,
-    HELD_SYSCALL,
     REQUEST,
     SYSCALL,
     SYSCALL_ERROR,
@@ -41,24 +33,18 @@ from splitbrain.harness.faults.kinds.traps import (
 )
 
 __all__ = (
-    "BROKEN_DISK",
     "CLOCK",
     "CRASH_POINT",
-    "DESCRIPTORS",
     "DISK",
     "GOROUTINE",
-    "HELD_PAUSE",
-    "HELD_SYSCALL",
     "KILL",
     "KINDS",
     "MAINTENANCE",
     "MEMBERSHIP",
-    "MEMORY",
     "NETWORK",
     "PARTITION",
     "PAUSE",
     "POWER",
-    "PROCESSOR",
     "REQUEST",
     "STALLED_DISK",
     "STARTUP_KINDS",
@@ -74,7 +60,6 @@ __all__ = (
     "NetworkRecord",
     "PartitionRecord",
     "RequestRecord",
-    "RestartTiming",
     "TrapRecord",
     "decode_record",
     "get_fault_kind",

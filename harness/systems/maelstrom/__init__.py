@@ -8,6 +8,6 @@ Each node runs the program under a `relay`, which is its network. The `hub` in t
 relays with each `client` and with the `services`, and keeps a `journal` of all messages.
 """
 
-from splitbrain.harness.systems.maelstrom.adapter import ELECTION_SECONDS, INIT_SECONDS, SOURCE, Maelstrom
+from splitbrain.harness.systems.maelstrom.adapter import Maelstrom
 
-__all__ = ["ELECTION_SECONDS", "INIT_SECONDS", "SOURCE", "Maelstrom"]
+__all__ = ["Maelstrom"]

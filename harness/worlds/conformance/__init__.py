@@ -12,7 +12,7 @@ Each check opens its own three-node cluster and closes it. A violated guarantee 
 The nodes run a probe, a small Python program. A check connects to it like a client, and makes it send
 datagrams to other nodes, hold connections, write files, fork daemons, or exit. The checks therefore do not
 rely on what the world reports about itself. A world whose nodes cannot run `PROBE` supplies a program that
-handles the same requests, as `harness.worlds.sim.probe` does.
+handles the same requests, as tests/support/simulated_probe.py does.
 
 To show that a link is cut, a check sends datagrams over it, and then others that must arrive. TCP would hide
 in which direction packets are lost. Where only waiting can show that nothing happens, a check waits for

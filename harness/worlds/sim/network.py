@@ -34,7 +34,6 @@ from splitbrain.harness.worlds.sim.streams import ConnectionEnd
 Address = tuple[str, int]
 
 MICROSECOND = 1_000
-MILLISECOND = 1_000_000
 SECOND = 1_000_000_000
 
 LATENCY_NS = (200 * MICROSECOND, 1000 * MICROSECOND)

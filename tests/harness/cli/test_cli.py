@@ -10,11 +10,11 @@ import pytest
 from splitbrain.harness import assembly, cli, store
 from splitbrain.harness import generator as gen
 from splitbrain.harness.cli import BROKEN_INPUT, OWN_BUG, USAGE_ERROR
-from splitbrain.harness.generator.simulate import filter_invocations, simulate_successes
 from splitbrain.harness.history import Op, encode
 from splitbrain.harness.history.formats import read
 from splitbrain.harness.simulation.sweep import SweepPlan
 from splitbrain.harness.store import EXIT_CODES
+from tests.support.simulated_systems import filter_invocations, simulate_successes
 
 GOOD = [
     Op(0, 0, "invoke", 0, "write", value=1),

@@ -23,14 +23,14 @@ from splitbrain.harness.generator import (
     Source,
     Step,
 )
-from splitbrain.harness.generator.simulate import (
+from splitbrain.harness.generator.simulate import simulate
+from splitbrain.harness.history import NEMESIS, Op
+from tests.support.simulated_systems import (
     filter_invocations,
-    simulate,
     simulate_instant_successes,
     simulate_mixed_outcomes,
     simulate_successes,
 )
-from splitbrain.harness.history import NEMESIS, Op
 
 READ = Operation("read")
 WRITE = Operation("write", 1)

@@ -8,12 +8,8 @@ import pytest
 
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import PENDING, Context, GeneratorError, Operation
-from splitbrain.harness.generator.simulate import (
-    filter_invocations,
-    simulate_instant_successes,
-    simulate_successes,
-)
 from splitbrain.harness.history import Op
+from tests.support.simulated_systems import filter_invocations, simulate_instant_successes, simulate_successes
 
 READ = Operation("read")
 WRITE = Operation("write", 1)

@@ -8,8 +8,8 @@ import pytest
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.generator.core import GeneratorWrapper, PassiveWrapper, is_reactive
-from splitbrain.harness.generator.simulate import simulate_mixed_outcomes
 from splitbrain.harness.run.recovery import _OneAtATime
+from tests.support.simulated_systems import simulate_mixed_outcomes
 
 READS = gen.repeat(Operation("read"))
 PASSIVE = [

@@ -9,7 +9,6 @@ from splitbrain.harness import assembly, registry
 from splitbrain.harness.campaigns.hunt.absences import ABSENCES
 from splitbrain.harness.campaigns.hunt.session import create_hunt_record
 from splitbrain.harness.campaigns.hunt.space import build_trial_space
-from splitbrain.harness.campaigns.hunt.trials import generate_trials
 from splitbrain.harness.campaigns.shrinking.script_injection import build_script_test
 from splitbrain.harness.options import parse_run_options, resolve
 from splitbrain.harness.run.absences import AbsencePlanner, compute_longest_absence_seconds
@@ -23,6 +22,7 @@ from splitbrain.harness.worlds import SetupError
 from tests.harness.run.primary_store import ANY_ONE, write_file
 from tests.support.absences import NODES, build_history, down, lose
 from tests.support.commands import SPLITBRAIN, get_only_run, run, run_test
+from tests.support.hunt_trials import generate_trials
 
 FOLLOWERS = 'available = { without = ["n2", "n3"], within = "2s" }'
 LONG_KILL = ("--nemesis=kill:n2[start=1 duration=2],kill:n1[start=5 duration=20]", "--time-limit=27")

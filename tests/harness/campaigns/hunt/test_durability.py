@@ -5,9 +5,9 @@ import pytest
 from splitbrain.harness.campaigns.hunt import durability
 from splitbrain.harness.campaigns.hunt.session import create_hunt_record
 from splitbrain.harness.campaigns.hunt.space import build_trial_space
-from splitbrain.harness.campaigns.hunt.trials import generate_trials
 from splitbrain.harness.store.night import read_plan
 from splitbrain.nemesis.named_plans import NAMED_PLANS
+from tests.support.hunt_trials import generate_trials
 
 pytestmark = pytest.mark.usefixtures("real_processes")
 

@@ -2,13 +2,14 @@
 
 import pytest
 
-from splitbrain.harness.campaigns.hunt import session, trials
+from splitbrain.harness.campaigns.hunt import session
 from splitbrain.harness.campaigns.hunt.space import build_trial_space
 from splitbrain.harness.campaigns.night.fault_removal import may_meet_need
 from splitbrain.harness.records.options import Roles
 from splitbrain.harness.records.standings import KeptRecord, Standing
 from splitbrain.harness.store.kept_tally import sum_open_seconds, sum_run_seconds
 from splitbrain.harness.store.night import RunRecord, TrialRecord, read_plan
+from tests.support.hunt_trials import generate_trials
 
 
 def hunt(needs, *options, count=40):
@@ -19,7 +20,7 @@ def hunt(needs, *options, count=40):
             name="lost", system="", status="open", keys=("lost-write",), needs=(needs,), workload="set"
         )
     ]
-    for entry, _ in trials.generate_trials(space, record):
+    for entry, _ in generate_trials(space, record):
         run = RunRecord(
             outcome="valid",
             seconds=30,
@@ -52,7 +53,7 @@ def test_a_trial_whose_faults_missed_does_not_use_up_the_first_probe():
     space = build_trial_space(["--world=sim", "--workload=set", "--nemesis=kill,pause"], is_local=False)
     record = session.create_hunt_record(space, 3600, 1, 3)
     record.kept = [KeptRecord(name="lost", system="", status="open", keys=("k",), needs=(("kill",),))]
-    for (entry, _), withstood in zip(trials.generate_trials(space, record), ([], ["lost"], []), strict=True):
+    for (entry, _), withstood in zip(generate_trials(space, record), ([], ["lost"], []), strict=True):
         trial = TrialRecord(symptoms=[], faults={}, aimed=0, events=[])
         entry.runs = [RunRecord(outcome="valid", seconds=30, trial=trial, withstood=withstood)]
         entry.state = "done"

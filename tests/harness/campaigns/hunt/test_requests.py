@@ -9,13 +9,13 @@ from splitbrain.harness.campaigns.hunt.places import PlaceSearch
 from splitbrain.harness.campaigns.hunt.requests import draw_request_plan
 from splitbrain.harness.campaigns.hunt.session import create_hunt_record
 from splitbrain.harness.campaigns.hunt.space import build_trial_space
-from splitbrain.harness.campaigns.hunt.trials import draw_trials
 from splitbrain.harness.faults.requests import ACTIONS
 from splitbrain.harness.scenarios.fault_script import rename_nodes
 from splitbrain.harness.store.impact import Exercise
 from splitbrain.harness.store.night import RunRecord, TrialRecord, read_plan
 from splitbrain.harness.systems.kafka import Kafka
 from tests.support import visit_counter
+from tests.support.hunt_trials import draw_trials
 from tests.support.privileges import require_real_processes
 
 PLACES = [f"request:{name} from api to redis" for name in ("SET", "DEL", "LPUSH", "GET")]

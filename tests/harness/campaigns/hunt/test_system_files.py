@@ -7,11 +7,11 @@ import pytest
 from splitbrain.harness.campaigns.hunt.places import PlaceSearch
 from splitbrain.harness.campaigns.hunt.session import create_hunt_record
 from splitbrain.harness.campaigns.hunt.space import build_trial_space
-from splitbrain.harness.campaigns.hunt.trials import draw_trials
 from splitbrain.harness.campaigns.night.plan import parse_entry_options
 from splitbrain.harness.faults.kinds import get_fault_kind
 from splitbrain.harness.store.night import MeasuredLoad, RunRecord, TrialRecord, read_plan
 from tests.support import visit_counter
+from tests.support.hunt_trials import draw_trials
 from tests.support.privileges import require_fuse
 
 pytestmark = pytest.mark.usefixtures("real_processes")

@@ -5,11 +5,11 @@ from itertools import groupby
 from types import SimpleNamespace
 
 from splitbrain.harness import generator as gen
-from splitbrain.harness.generator.simulate import filter_invocations, simulate_successes
 from splitbrain.harness.generator.timing import stagger_bursts
 from splitbrain.harness.systems.described.system import create_system_from_file
 from splitbrain.workloads.invariant import InvariantWorkload
 from tests.support.commands import ROOT, get_only_run, run_test
+from tests.support.simulated_systems import filter_invocations, simulate_successes
 
 APPLICATION = """
 import sys, threading

@@ -15,7 +15,7 @@ from splitbrain.harness.worlds.conformance import suite
 from splitbrain.harness.worlds.resources import RESOURCE_CAPABILITIES
 from splitbrain.harness.worlds.sim import Sim
 from splitbrain.harness.worlds.sim.cluster import SimCluster
-from splitbrain.harness.worlds.sim.probe import ARGV
+from tests.support.simulated_probe import ARGV
 
 
 @pytest.mark.parametrize("check", conformance.list_applicable_checks(Sim()), ids=str)

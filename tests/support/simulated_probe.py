@@ -1,6 +1,6 @@
 """The conformance suite's probe for the sim world. It handles the same requests as `conformance.PROBE`.
 
-    python -m splitbrain.harness.worlds.sim.probe [stubborn]
+    python -m tests.support.simulated_probe [stubborn]
 
 It is also an example of a program that uses both ports and asyncio's own streams.
 """
@@ -19,7 +19,7 @@ from typing import Any
 
 from splitbrain.harness.worlds.sim.programs import ProcessInterfaces
 
-ARGV = (sys.executable, "-m", "splitbrain.harness.worlds.sim.probe")
+ARGV = (sys.executable, "-m", "tests.support.simulated_probe")
 """The command line that starts the probe."""
 
 CLIENTS, DATAGRAMS, STREAMS = 7000, 7001, 7002
@@ -48,7 +48,7 @@ class ConformanceProgram(asyncio.DatagramProtocol):
             "sync": self._sync_file,
             "read": self._read_file,
             "clocks": lambda: [self._ports.clock.monotonic_ns() / 1e9, self._ports.clock.wall_ns() / 1e9],
-            "say": lambda text: print(text, flush=True),  # noqa: T201
+            "say": lambda text: print(text, flush=True),
             "exit": lambda code: os._exit(code),
             "abort": lambda: os.abort(),
             "send": self._send_datagrams,
@@ -65,9 +65,9 @@ class ConformanceProgram(asyncio.DatagramProtocol):
         await ports.network.open_datagram_endpoint(lambda: self, ("0.0.0.0", DATAGRAMS))
         await asyncio.start_server(self._serve_echo, "", STREAMS)
         await asyncio.start_server(self._serve_client, "", CLIENTS)
-        print("probe serves", flush=True)  # noqa: T201
+        print("probe serves", flush=True)
         await asked.wait()
-        print("asked to stop", flush=True)  # noqa: T201
+        print("asked to stop", flush=True)
         if self._stubborn:
             await asyncio.Event().wait()
         return 0
