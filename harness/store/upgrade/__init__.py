@@ -3,6 +3,7 @@
     documents      `upgrade`, which every reader calls before it decodes a file
     declarations   what old runs did not store of their adapters and workloads
     runs           the corrections that need several files of a run
+    summaries      the corrections that need several lines of runs.jsonl
     messages       the codes that old files have only as words
     failure_names  the English names that failures had before they had keys
     crash_names    the earlier rules for naming a crash

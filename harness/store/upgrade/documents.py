@@ -27,6 +27,7 @@ from splitbrain.harness.store.upgrade import messages
 from splitbrain.harness.store.upgrade.bug_names import NEW_BUG_NAMES
 from splitbrain.harness.store.upgrade.declarations import add_declarations
 from splitbrain.harness.store.upgrade.failure_names import list_matching_keys, translate_name
+from splitbrain.harness.store.upgrade.summaries import follow_crashes
 
 _Fields = dict[str, Any]
 
@@ -52,7 +53,7 @@ def upgrade(kind: str, document: bytes, place: Path) -> bytes:
     if kind == "runs.jsonl":
         return b"\n".join(
             line if line.startswith(_TODAYS_SUMMARY) else _upgrade_document(kind, line, place)
-            for line in document.split(b"\n")
+            for line in follow_crashes(document.split(b"\n"))
         )
     if kind == "image.json":
         return _upgrade_image(document, place)

@@ -101,7 +101,7 @@ def test_a_rerun_that_passes_does_not_hide_the_failure_of_the_sweep(outcome, tmp
     def only_in_the_sweep(swept):
         if outcome == "unknown":
             raise RuntimeError("a bug of the simulator")
-        played = simulate_seed(msgspec.structs.replace(swept, bug="AppliesByChance"))
+        played = simulate_seed(msgspec.structs.replace(swept, bug="AppliesNondeterministically"))
         return dataclasses.replace(played, record=swept)  # the rerun gets no bug
 
     monkeypatch.setattr(seeds, "simulate_seed", only_in_the_sweep)
@@ -149,7 +149,7 @@ def test_a_failure_in_the_simulator_is_made_small_beside_its_report(
 ) -> None:
     monkeypatch.setattr(shrink, "shrink", partial(shrink.shrink, runs_max=45))
     text = '[[runs]]\nworld = "sim"\nworkload = "register"\nseeds = 5\ntime-limit = 2\nrate = 20\n'
-    path = tmp_path / plan(tmp_path, f'{text}bug = "AppliesByChance"')
+    path = tmp_path / plan(tmp_path, f'{text}bug = "AppliesNondeterministically"')
     (entry,) = read_plan(path, [], seed=0).entries
     entry.state = "running"
     work.EntryRunner(
