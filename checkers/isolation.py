@@ -7,7 +7,7 @@ Verifies
 
 Does not verify
     stronger models that `checkers.elle.rules` cannot decide; they are not listed as held. With more than
-    HERE_MAX transactions, a stronger model is listed as held only if all of them hold.
+    IN_PROCESS_MAX transactions, a stronger model is listed as held only if all of them hold.
 
 Algorithm and source
     Runs `checkers.transactions` again for strict serializability. If that is violated, runs it for each

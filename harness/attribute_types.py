@@ -42,6 +42,8 @@ def _has_type(value: object, expected: Any) -> bool:
         )
     if not isinstance(value, Collection) or isinstance(value, str | bytes | Mapping):
         return False
+    if origin is tuple and ... not in arguments:
+        return len(value) == len(arguments) and all(map(_has_type, value, arguments))
     return all(_has_type(item, arguments[0]) for item in value)
 
 
@@ -55,4 +57,6 @@ def _describe(expected: Any) -> str:
         return ", or ".join(map(_describe, arguments))
     if issubclass(origin, Mapping):
         return f"a dict from {_describe(arguments[0])} to {_describe(arguments[1])}"
+    if origin is tuple and ... not in arguments:
+        return f"({', '.join(map(_describe, arguments))})"
     return f"a list of {_describe(arguments[0])}"

@@ -15,8 +15,6 @@ from splitbrain.harness import limits
 from splitbrain.harness.limits import Limit
 
 _WINDOWS = "cp1252"
-_UTF8_IN_WINDOWS_TEXT = "|".join("\ufeff" + bytes(range(128, 256)).decode(_WINDOWS, "ignore")).encode()
-"""A pattern for a byte-order mark, or a character of Windows-1252, in its UTF-8 form."""
 _YAML = re.compile(r"---|%YAML|- |[\w-]+:(?:\s|$)")
 _BARE_TEXT = re.compile(r"[=,][ \t\[]*([\w./][\w./:+ -]*?)[ \t]*(?=[,#\]}]|$)")
 _DEEP_KEY = re.compile(rf"""(?:\.[ \t]*(?:[\w-]+|"[^"\n]*"|'[^'\n]*')[ \t]*){{{limits.NESTING.default}}}""")
@@ -53,12 +51,21 @@ def decode_text(path: Path, data: bytes, warnings: list[str] | None = None) -> s
     match = from_bytes(data, cp_isolation=[_WINDOWS], threshold=math.inf).best()
     with suppress(UnicodeDecodeError):  # the library tries only parts of a large file
         if match is not None and "\0" not in (text := str(match)):
-            if re.search(_UTF8_IN_WINDOWS_TEXT, data):  # one letter would become two different values
-                raise UnsupportedEncoding(path, line, "not UTF-8, although other parts of the file are")
+            if _has_unicode(data):  # one letter could become two different values
+                raise UnsupportedEncoding(
+                    path, line, "not UTF-8, although other parts of the file are Unicode"
+                )
             if warnings is not None:
                 warnings.append(f"{path}:{line}: not UTF-8; the file is read as Windows-1252")
             return text
     raise UnsupportedEncoding(path, line, "not UTF-8, UTF-16, UTF-32 or Windows-1252 text")
+
+
+def _has_unicode(data: bytes) -> bool:
+    """Return whether the data has a byte-order mark, a JSON escape, or a line or a string in UTF-8."""
+    pieces = (one for one in re.split(rb'[\r\n"]', data) if not one.isascii())
+    has_utf8 = any(one.decode(errors="ignore").encode() == one for one in pieces)
+    return has_utf8 or re.search(rb"\xef\xbb\xbf|\\u(?!00[0-7])[0-9a-fA-F]{4}", data) is not None
 
 
 def read_text(path: Path, size: Limit = limits.TEXT_FILE) -> str:

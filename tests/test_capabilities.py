@@ -90,7 +90,7 @@ privileges.is_root = lambda: False
 capabilities._probe_in_new_process = lambda _: {"power": "no fuse", "disk full": "no fuse", "speed": "no x86"}
 
 def refuse(name):
-    from splitbrain.nemesis import describe_missing_capabilities
+    from splitbrain.nemesis.composition import describe_missing_capabilities
     pytest.fail(describe_missing_capabilities(frozenset({name}), {name: "why"}))
 
 def test_disk(): refuse("disk full")

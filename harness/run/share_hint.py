@@ -92,7 +92,8 @@ def _list_early_failures(
         problems += [one for one in results.problems if one.kind == "recovery"]
         failed = {one.checker for one in results.verdicts if one.valid in ("invalid", results.outcome)}
         return failed | {one.kind for one in problems}
-    failures = {one.kind for one in problems if (one.at or 0) * 1e9 < fault.time}
+    failures = {one.kind for one in problems if one.at is not None and one.at * 1e9 < fault.time}
+    failures |= {one.kind for one in problems} & {"setup", "no-success"}  # these have no time, but are early
     if failed := {one.checker for one in results.verdicts if one.valid == "invalid"}:
         start = History(history.ops[: fault.index])  # a verdict's evidence may omit the first anomaly
         verdicts = (run_checker_with_timeout(one, start, CHECK_TIMEOUT) for one in build_checkers())

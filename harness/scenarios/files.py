@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import sys
 from pathlib import Path
 
 import msgspec
@@ -42,6 +43,15 @@ def read(path: Path) -> Scenario:
         resolved = msgspec.structs.replace(
             scenario.with_share(resolved.placement.get("share")), **resolved.get_base_fields()
         )
+    return resolved
+
+
+def locate(scenario: Scenario, file: str | Path) -> Scenario:
+    """Fit the scenario of the generated test `file` to its checkout, and make its modules importable."""
+    resolved = portable.resolve(scenario, Path(file).resolve().parent)
+    sys.path += [
+        path for path in map(str, portable.list_module_directories(resolved)) if path not in sys.path
+    ]
     return resolved
 
 

@@ -2,6 +2,7 @@
 
 from splitbrain.harness.records.spec import Origin as Origin
 from splitbrain.harness.scenarios.files import encode as encode
+from splitbrain.harness.scenarios.files import locate as locate
 from splitbrain.harness.scenarios.files import read as read
 from splitbrain.harness.scenarios.files import suggest_trust_flag as suggest_trust_flag
 from splitbrain.harness.scenarios.files import write as write

@@ -129,3 +129,9 @@ def test_a_command_names_the_class_the_attribute_and_the_type(tmp_path, command)
     text = done.stdout + done.stderr
     assert done.returncode and "system 'own:Store': `ports` must be a list of int, not 8080" in text, text
     assert "Traceback" not in text and "INTERNALERROR" not in text, text
+
+
+def test_a_tuple_needs_all_its_items(load):
+    assert load(Memory, topologies=[[1, 3, 0]]).topologies == [[1, 3, 0]]
+    with pytest.raises(UnknownName, match=re.escape("`topologies` must be a list of (int, int, int)")):
+        load(Memory, topologies=[(1, 3)])

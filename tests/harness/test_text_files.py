@@ -40,6 +40,7 @@ def test_utf16_and_utf32_need_no_mark_if_they_start_with_ascii(start, rest, enco
 
 @given(st.lists(st.tuples(ASCII, st.sampled_from("éÜßñ€“…Š")).map("".join), min_size=1).map("".join))
 def test_windows_1252_is_read_with_a_warning(text):
+    assume("\\u" not in text)
     warnings = []
     assert decode_text(PATH, text.encode("cp1252"), warnings) == text
     assert len(warnings) == 1
@@ -52,7 +53,7 @@ def test_one_accented_letter_is_found_far_from_the_start(encoding, lines):
     assert decode_text(PATH, text.encode(encoding)).splitlines()[lines] == "0,ok,write,é"
 
 
-@pytest.mark.parametrize("text", ["„groß“", "«\xa0café\xa0»"])
+@pytest.mark.parametrize("text", ["„groß“", "«\xa0café\xa0»", "“AMANHÃ”"])
 def test_windows_1252_may_contain_utf8_by_accident(text):
     assert decode_text(PATH, text.encode("cp1252")) == text
 
@@ -61,6 +62,10 @@ def test_windows_1252_may_contain_utf8_by_accident(text):
     ("data", "said"),
     [
         pytest.param(b"\xc3\xa9\n\xe9\n", "file:2: not UTF-8, although", id="two encodings"),
+        pytest.param("привет\n".encode() + "привет".encode("cp1251"), "file:2: not UTF-8, al", id="Cyrillic"),
+        pytest.param('"привет"\n"привет'.encode()[:-1], "file:2: not UTF-8, although", id="cut in a letter"),
+        pytest.param(b'["\xc3\xa9", "\xe9"]', "file:1: not UTF-8, although", id="two in one line"),
+        pytest.param(b'"\\u043f"\n"\xef"', "file:2: not UTF-8, although", id="an escape"),
         pytest.param(b"\xef\xbb\xbfa\n\xe9\n", "file:2: not UTF-8", id="a false mark"),
         pytest.param(b"a\n\x81\n", "file:2: not UTF-8, UTF-16", id="no such character"),
         pytest.param(b"a\n" * 6_000_000 + b"\x81", "file:6000001: not UTF-8", id="late in a large file"),

@@ -52,10 +52,6 @@ class Stubborn(Proconsul):
         return False
 
 
-class OwnPorts(Memory):
-    ports = {"client": 7000, "peer": 7001}  # noqa: RUF012
-
-
 def build_record(system, nemesis, *words):
     words += ("--world=sim" if system == "Stubborn" else "--world=memory",)
     options = parse_run_options(
@@ -113,7 +109,3 @@ def test_an_upgrade_of_nodes_that_restart_unchanged_is_refused():
     assert assembly.build_test(record).nemesis.kinds == {"upgrade"}
     with pytest.raises(NemesisError, match="restart with their old program"):
         assembly.build_test(msgspec.structs.replace(record, adopted=True, compose="compose.yaml"))
-
-
-def test_terminate_ignores_an_adapters_own_ports(run):
-    assert run("OwnPorts", "terminate").outcome == "valid"

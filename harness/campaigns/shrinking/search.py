@@ -14,8 +14,9 @@ Rules
 4. A rerun that has missed a fault is tried next without it. What the fault waited for, such as a line in a
    log, may have come from the faults that were left out.
 5. *Measurements* are further runs of the best candidate, or else of the first, less the faults that it keeps
-   missing. They start when no trial is due, and do not stop because of their results. The trial that made a
-   candidate the best has failed by definition, so only they give a fair rate.
+   missing. They start when no trial is due, or at the budget's interval. The trial that made a candidate the
+   best has failed by definition, so they give a fairer rate. It is unbiased only if the `Cost` ignores
+   results. That of `shrink` prefers scripts that fail often, so its rate is optimistic.
 """
 
 from __future__ import annotations
@@ -105,7 +106,7 @@ class Search:
 
     @property
     def measured(self) -> Candidate:
-        """The candidate of rule 5."""
+        """The candidate that measurements run."""
         has_only_missed = not self.count(self.first[0]).runs
         return self.best or (self._rescue if has_only_missed else None) or self.first[0]
 

@@ -18,6 +18,7 @@ from numba.core import event
 from splitbrain.harness.kernels.cache import _STATES_KEPT
 from splitbrain.harness.kernels.sources import SOURCES
 from splitbrain.harness.kernels.timing import COMPILING_MESSAGE, CompilationTimeTracker
+from splitbrain.harness.worlds.real.bundle import TOP_LEVEL
 
 pytestmark = pytest.mark.xdist_group("compilation")  # a process that has loaded Numba is dear
 
@@ -133,7 +134,7 @@ def compiled(said: Said) -> Compiled:
 def clone(tmp_path: Path) -> Path:
     """Of all that kernels are compiled from."""
     clone = tmp_path / "clone"
-    for source in (*SOURCES, "harness/__init__.py", "harness/kernels/sources.py", "splitbrain/__init__.py"):
+    for source in (*SOURCES, "harness/__init__.py", *(f"splitbrain/{name}" for name in TOP_LEVEL)):
         (clone / source).parent.mkdir(parents=True, exist_ok=True)
         copy = shutil.copytree if (ROOT / source).is_dir() else shutil.copy
         copy(ROOT / source, clone / source)

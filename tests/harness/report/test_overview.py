@@ -8,6 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from splitbrain.harness.faults.kinds.narration import Narration
+from splitbrain.harness.records.leadership import LeadershipRecord
 from splitbrain.harness.report import overview, overview_chart, render_page, run_files
 from splitbrain.harness.report.fault_spans import FaultSpan
 from splitbrain.harness.report.leader_periods import find_leaders
@@ -163,7 +164,9 @@ def test_a_forgotten_member_is_not_drawn_as_agreement(tmp_path):
 
 
 def test_only_a_system_with_client_agents_is_said_to_have_them(tmp_path):
-    run = run_files.load(make_pass(7, system="etcd", servers=5).write(tmp_path))
+    run = run_files.load(
+        make_pass(7, system="etcd", servers=5, leadership=LeadershipRecord()).write(tmp_path)
+    )
     assert Topology.from_run(run).describe().startswith("7 nodes")
 
 

@@ -8,9 +8,11 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness import store
-from splitbrain.harness.run.share_hint import explain_failures
+from splitbrain.harness.history import History
+from splitbrain.harness.run.share_hint import _list_early_failures, explain_failures
 from splitbrain.harness.worlds.world import PrivateEntry
 from tests.support.commands import PYTEST, SPLITBRAIN, get_only_run, run, run_test
+from tests.support.releases import RELEASES
 
 pytestmark = pytest.mark.usefixtures("real_processes")
 
@@ -281,3 +283,15 @@ def test_the_evidence_must_fit_the_failure(system, entries, failure, share):
     facts = {"name": "", "started": "", "command": [], "promise": "", "marks": [], "nodes": ["n1", "n2"]}
     hint = explain_failures(store.TestRecord(system=system, **spec, **facts), entries, {failure})
     assert hint.partition("--share=")[2] == (share or "")
+
+
+@pytest.mark.parametrize(
+    ("kind", "is_early"), [("violation", False), ("client", False), ("no-success", True)]
+)
+def test_a_problem_without_a_time_is_early_only_by_its_kind(kind, is_early):
+    directory = RELEASES / "0edbbeb3/stores/programs/register-partition/20270105T184444"
+    results = store.read_results(directory)
+    results.problems = [store.ProblemRecord(kind=kind, message="it went wrong")]
+    assert (
+        kind in _list_early_failures(History.read(directory / "history.jsonl", keep=False), results, list)
+    ) == is_early

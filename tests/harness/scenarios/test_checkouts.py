@@ -6,14 +6,13 @@ import sys
 from pathlib import Path
 
 import pytest
-from msgspec.structs import replace
 
 from splitbrain.harness import portable, registry, store, trust
 from splitbrain.harness.campaigns.shrinking import script_runs
 from splitbrain.harness.campaigns.shrinking.script_formatting import format_script_as_pytest_test
 from splitbrain.harness.crash_images.relocation import relocate_node_files
 from splitbrain.harness.options import parse_run_options, resolve, stored
-from splitbrain.harness.records import formats
+from splitbrain.harness.portable import write_new_record
 from splitbrain.harness.scenarios.fault_script import FaultScript
 from splitbrain.harness.scenarios.scenario import Origin, Scenario, check_trust, encode, read, write
 from splitbrain.harness.trust.search_path import allow_imports_near_file
@@ -141,7 +140,7 @@ def test_again_uses_todays_client(old, relocate, is_shared):
     words = ["--system=app.toml", "--world=netns", f"--agent={old}/bin/server"]
     record = resolve.build_test_record(resolve.fill_in_world(parse_run_options(words))[0], "register", "none")
     run = store.create_run_directory(old.parent / "shared" if is_shared else Path("store"), "run")
-    store.write_test_record(run, replace(record, format=formats.TEST))
+    write_new_record(run, record)
     new = relocate("tests")
     (new / "app.toml").write_text(SYSTEM.replace("client.py", "other.py"))
     again, _ = resolve.fill_in_world(stored.add_options_of_run(parse_run_options(["--trust"]), new / run))

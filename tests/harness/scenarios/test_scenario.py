@@ -134,7 +134,7 @@ def test_operations_wait_for_their_thread_and_not_for_each_other() -> None:
     [
         ("[]", "Expected `object`"),
         ('{"workload": "register"}', "missing required field `time_limit`"),
-        ('{"workload": "register", "time_limit": 1, "version": 99}', "version 99"),
+        ('{"workload": "register", "time_limit": 1, "version": 99}', "format 99 is newer"),
         ('{"workload": "register", "time_limit": 1, "nodes": 0}', "nodes is 0"),
         ('{"workload": "register", "time_limit": 1, "operations": [[0.1, 99, "read"]]}', "thread 99 of 10"),
         ('{"workload": "register", "time_limit": 1', "truncated"),

@@ -4,6 +4,7 @@ import json
 import shutil
 from pathlib import Path
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 
@@ -75,10 +76,13 @@ def test_a_check_does_not_mention_a_stored_verdict_that_agrees(copy_run, capsys)
     assert "stored verdict" not in capsys.readouterr().out
 
 
-def test_a_run_of_format_3_takes_the_need_for_messages_from_its_adapter():
+def test_a_run_of_format_3_takes_the_need_for_messages_from_its_system(tmp_path):
     record = SweepPlan(workloads=("echo",), system="maelstrom", nemesis="none").build_test_record("echo", 1)
     record = assembly.add_metadata_to_record(
         record, assembly.build_test(record), registry.create_world("sim")
     )
-    record.said.works_without_messages = None
+    fields = msgspec.to_builtins(record) | {"format": 3}
+    del fields["said"]["works_without_messages"]
+    (tmp_path / "test.json").write_text(json.dumps(fields))
+    record = store.read_test_record(tmp_path)
     assert assembly.build_test_for_recheck(record, untrusted=True).system.works_without_messages

@@ -132,6 +132,7 @@ def test_an_old_run_gets_what_its_report_asked_of_the_adapter_and_the_workload()
     test = msgspec.convert(fields, store.TestRecord)
     assert (test.leadership.title, test.leadership.has_foreign_raft_logs) == ("primary", True)
     assert (test.client_functions, test.drives_application) == (["add", "read_counter_value"], False)
+    assert upgrade_fields("test.json", old | {"activity": ""})["activity"] == old["activity"] != ""
     assert upgrade_fields("test.json", old | {"workload": "invariant"})["drives_application"]
 
 

@@ -18,17 +18,18 @@ async def main():
     processes, forks = PodProcesses(), 0
     processes._own_group = ""  # all processes share one control group here
     for _ in range(20):
-        while os.path.getsize("forks") < forks + 3:
+        while os.fstat(marks).st_size < forks + 3:
             await asyncio.sleep(0.001)
         processes.hold()
-        forks = os.path.getsize("forks")
+        forks = os.fstat(marks).st_size
         time.sleep(0.01)
-        assert os.path.getsize("forks") == forks
+        assert os.fstat(marks).st_size == forks
         processes.release()
 
 assert os.getpid() == 1
 signal.signal(signal.SIGCHLD, signal.SIG_IGN)
-subprocess.Popen([sys.executable, "-S", "-c", sys.argv[1]], stdout=open("forks", "w"))
+marks = os.memfd_create("forks")  # a write that waits for a busy disk would end during the pause
+subprocess.Popen([sys.executable, "-S", "-c", sys.argv[1]], stdout=marks)
 asyncio.run(main())
 """
 
