@@ -13,44 +13,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Protocol
 
 from splitbrain.checkers import Checker
 from splitbrain.harness.history import History
 from splitbrain.harness.judge.exemptions import apply_terms
 from splitbrain.harness.judge.windows import Terms, get_required_reads
-from splitbrain.harness.records import promises
+from splitbrain.harness.records.promises import Exemption, Promise
 from splitbrain.harness.verdict import Verdict
-
-
-class Exemption(Protocol):
-    """A fault after which a system's guarantee does not apply, such as a power cut on `count` nodes at once.
-
-    This protocol mirrors `harness.systems.Exemption`. Its `window_seconds` is optional.
-    """
-
-    @property
-    def after(self) -> str: ...
-    @property
-    def count(self) -> int: ...
-    @property
-    def nodes(self) -> Sequence[str]: ...
-    @property
-    def recovers(self) -> bool: ...
-
-
-class Promise(Protocol):
-    """Whether, and under which conditions, a system's documentation guarantees a property.
-
-    This protocol has the fields of `harness.systems.Promise` that the checkers need.
-    """
-
-    @property
-    def given(self) -> bool: ...
-    @property
-    def unless(self) -> Sequence[Exemption]: ...
-    @property
-    def durable_reads(self) -> bool: ...
 
 
 def restrict_checker_to_promise(checker: Checker, promise: Promise | None, nodes: Sequence[str]) -> Checker:
@@ -60,22 +29,14 @@ def restrict_checker_to_promise(checker: Checker, promise: Promise | None, nodes
     """
     if promise is None:
         return checker
-    unless = [*map(_copy_exemption, promise.unless)]
-    reads = get_required_reads(promise) if isinstance(promise, promises.Promise) else "fresh"
-    terms = Terms(nodes, given=promise.given, unless=unless, durable_reads=promise.durable_reads, reads=reads)
-    return apply_terms(checker, terms)
-
-
-def _copy_exemption(exemption: Exemption) -> promises.Exemption:
-    if isinstance(exemption, promises.Exemption):
-        return exemption
-    return promises.Exemption(
-        "power cut" if exemption.after == "power cut" else "crash",
-        count=exemption.count,
-        nodes=tuple(exemption.nodes),
-        recovers=exemption.recovers,
-        window_seconds=getattr(exemption, "window_seconds", None),
+    terms = Terms(
+        nodes,
+        given=promise.given,
+        unless=promise.unless,
+        durable_reads=promise.durable_reads,
+        reads=get_required_reads(promise),
     )
+    return apply_terms(checker, terms)
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,8 +71,7 @@ class FaultExemptionWrapper:
         return self.judge.name
 
     def check(self, history: History) -> Verdict:
-        terms = Terms(self.nodes, unless=[*map(_copy_exemption, self.exemptions)])
-        return apply_terms(self.judge, terms).check(history)
+        return apply_terms(self.judge, Terms(self.nodes, unless=self.exemptions)).check(history)
 
 
 @dataclass(frozen=True, slots=True)

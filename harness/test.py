@@ -28,10 +28,11 @@ from splitbrain.harness.faults.plan import PlannedFault
 from splitbrain.harness.faults.plan_text import has_turns
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.history import History, Op
+from splitbrain.harness.records.checker import Checker as Checker
 from splitbrain.harness.systems import Options, Promise, System
 from splitbrain.harness.systems.lookups import LeaderLookup, LeaderLookupRecorder
 from splitbrain.harness.systems.support.keys import KeyPrefixClient
-from splitbrain.harness.verdict import Verdict, Violation
+from splitbrain.harness.verdict import Violation
 from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import (
     Cluster,
@@ -83,31 +84,6 @@ class Client(Protocol):
 
     async def close(self) -> None:
         """Close the connection. The harness does not use the client afterwards."""
-        ...
-
-
-class Checker(Protocol):
-    """A check of one property of a finished history.
-
-    Any object with `name` and `check` is a checker:
-
-        class NonNegative:
-            name = "non-negative"
-
-            def check(self, history):
-                reads = [op for op in history.ops if op.type == "ok" and op.f == "read"]
-                if any((op.value or 0) < 0 for op in reads):
-                    return Verdict(checker=self.name, valid="invalid", summary="A read was negative.")
-                return Verdict(checker=self.name, valid="valid", summary="No read was negative.")
-    """
-
-    @property
-    def name(self) -> str:
-        """The name that identifies the checker in verdicts and reports."""
-        ...
-
-    def check(self, history: History) -> Verdict:
-        """Check the history. Return an `unknown` verdict if the checker cannot decide."""
         ...
 
 

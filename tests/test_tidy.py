@@ -56,7 +56,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
         *("harness.faults.timeline", "harness.faults.kinds", "harness.faults.operations"),
         "harness.faults.replayed",
         *("harness.records.availability", "harness.records.losable_nodes", "harness.records.options"),
-        "harness.judge.recovery",
+        *("harness.judge.recovery", "harness.records.checker"),
     ),
     "checkers/unpromised.py": (  # the released entry points of the judge
         *("checkers", "harness.history", "harness.verdict", "harness.judge", "harness.records.promises"),

@@ -178,24 +178,3 @@ def iter_stronger_decidable_models(model: str) -> Iterator[str]:
     for name in sorted(implying, key=lambda name: len(consistency.find_implied_models(name))):
         if RULES[name].method != "other models":
             yield name
-
-
-def format_markdown_tables() -> str:
-    """Return the tables of methods and models as Markdown."""
-    names: dict[str, list[str]] = {}
-    for other, name in consistency.SYNONYMS.items():
-        names.setdefault(name, []).append(other)
-    return "\n".join(
-        [
-            "| decided by | checks | left unknown | cost |",
-            "|---|---|---|---|",
-            *(f"| **{name}** | {' | '.join(method)} |" for name, method in METHODS.items()),
-            "",
-            "| model | promise | decided by |",
-            "|---|---|---|",
-            *(
-                f"| {', '.join([name, *names.get(name, ())])} | {rule.promise} | {rule.method} |"
-                for name, rule in RULES.items()
-            ),
-        ]
-    )

@@ -43,7 +43,6 @@ from splitbrain.harness.judge import recovery
 WRITING_TRANSACTION = "writing txn"
 
 LATE_FAILURES_MIN = recovery.ATTEMPTS_MIN
-PROBABILITY_MAX = recovery.PROBABILITY_MAX
 """How improbable a series of failures must be for a healthy system."""
 
 _LISTED_MAX = 8

@@ -35,6 +35,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from splitbrain.checkers._common import describe
+from splitbrain.checkers._common.describe import format_value_shortened
 from splitbrain.checkers._common.findings import select_examples
 from splitbrain.checkers._common.time_bounds import NEEDS_QUORUM, build_lateness_excuse_details
 from splitbrain.checkers.membership._instances import (
@@ -155,7 +156,10 @@ class _DiscoveryCheck:
         for look in self.looks:
             for name in sorted(look.found - self.instances.keys(), key=str):
                 self._record_violation(
-                    "unexpected", name, f"found {_format_name(name)}, which no client had registered", look
+                    "unexpected",
+                    name,
+                    f"found {format_value_shortened(name)}, which no client had registered",
+                    look,
                 )
 
     def check_lookups_in_stable_period(self, period: StablePeriod, component: frozenset[str]) -> None:
@@ -189,14 +193,14 @@ class _DiscoveryCheck:
                 if there and one.runs_ns <= since_ns and look.end.time <= one.leaves_ns:
                     self.judged += 1
                     if not found:
-                        text = f"did not find {_format_name(one.name)}, which runs at {one.node}"
+                        text = f"did not find {format_value_shortened(one.name)}, which runs at {one.node}"
                         self._record_violation("missing", one.name, text, look, one.begun)
                 elif not there or one.left_ns <= since_ns:
                     self.judged += 1
                     self.has_judged_dead_instance |= not there and look.end.time <= one.leaves_ns
                     if found:
                         why = "had been deregistered" if there else f"ran at {one.node}, out of reach"
-                        text = f"still found {_format_name(one.name)}, which {why}"
+                        text = f"still found {format_value_shortened(one.name)}, which {why}"
                         self._record_violation("stale" if there else "dead", one.name, text, look, one.begun)
             if last_ns:
                 self.vanished.append(last_ns / 1e9)
@@ -211,7 +215,3 @@ class _DiscoveryCheck:
         self.evidence.append(
             Evidence(kind=describe.slugify(kind), summary=summary, operations=events, details=details)
         )
-
-
-def _format_name(name: Any) -> str:
-    return describe.format_value_shortened(name)

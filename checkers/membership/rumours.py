@@ -34,9 +34,11 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from splitbrain.checkers._common import describe
+from splitbrain.checkers._common.describe import format_value_shortened
 from splitbrain.checkers._common.findings import select_examples
 from splitbrain.checkers._common.quantiles import compute_quantiles
 from splitbrain.checkers._common.time_bounds import NEEDS_RUNNING_NODES, build_lateness_excuse_details
+from splitbrain.checkers.membership._instances import get_target_node
 from splitbrain.checkers.membership._membership import MembershipHistory, StablePeriod
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, pick_most_severe_validity
@@ -145,7 +147,7 @@ def _read_fired_events(history: History) -> list[_FiredEvent]:
         if invoke.f == "fire" and (completion is None or completion.type != "fail"):
             ok = completion is not None and completion.type == "ok"
             found.append(
-                _FiredEvent(invoke.value, _get_node_or_raise(invoke), invoke, completion if ok else None)
+                _FiredEvent(invoke.value, get_target_node(invoke), invoke, completion if ok else None)
             )
     return found
 
@@ -157,17 +159,9 @@ def _read_delivered_events_reports(history: History) -> list[_DeliveredEventsRep
             if not isinstance(completion.value, list):
                 raise ValueError(f"event {completion.index}: what was delivered must be a list of names")
             found.append(
-                _DeliveredEventsReport(
-                    _get_node_or_raise(invoke), invoke, completion, Counter(completion.value)
-                )
+                _DeliveredEventsReport(get_target_node(invoke), invoke, completion, Counter(completion.value))
             )
     return found
-
-
-def _get_node_or_raise(op: Op) -> str:
-    if op.node is None:
-        raise ValueError(f"event {op.index}: {op.f} needs the node to which it was sent")
-    return op.node
 
 
 @dataclass(slots=True)
@@ -199,13 +193,15 @@ class _UserEventCheck:
                 if count > 1:
                     reported.add((look.node, name))
                     self._record_violation(
-                        "duplicated", f"delivered {_format_name(name)} {count} times", look
+                        "duplicated", f"delivered {format_value_shortened(name)} {count} times", look
                     )
                 one = begun.get(name)
                 if one is None or one.begin.index > look.end.index:
                     reported.add((look.node, name))
                     self._record_violation(
-                        "unexpected", f"delivered {_format_name(name)}, which no client had fired", look
+                        "unexpected",
+                        f"delivered {format_value_shortened(name)}, which no client had fired",
+                        look,
                     )
             before = last.get(look.node)
             if before is None or before.end.index < look.begin.index:
@@ -217,7 +213,7 @@ class _UserEventCheck:
                 look.node, before.begin.time, look.end.time
             ):
                 text = (
-                    f"had delivered {_format_name(forgotten[0])} at "
+                    f"had delivered {format_value_shortened(forgotten[0])} at "
                     f"{_format_time(before.end)}, and no longer knows of it"
                 )
                 self._record_violation("forgotten", text, look, before.begin, before.end)
@@ -262,8 +258,8 @@ class _UserEventCheck:
         kind = "late" if any(fired_event.name in look.names for look in reports) else "lost"
         after = (missed.begin.time - end.time) / 1e9
         text = (
-            f"had not delivered {_format_name(fired_event.name)}, which {fired_event.node} had fired by "
-            f"{_format_time(end)}, {after:.1f} s "
+            f"had not delivered {format_value_shortened(fired_event.name)}, "
+            f"which {fired_event.node} had fired by {_format_time(end)}, {after:.1f} s "
             f"before, although the two had been connected without a fault"
         )
         self._record_violation(kind, text, missed, fired_event.begin, end)
@@ -275,10 +271,6 @@ class _UserEventCheck:
         self.evidence.append(
             Evidence(kind=describe.slugify(kind), summary=summary, operations=events, details=details)
         )
-
-
-def _format_name(name: Any) -> str:
-    return describe.format_value_shortened(name)
 
 
 def _format_time(op: Op) -> str:

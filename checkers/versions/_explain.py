@@ -9,6 +9,7 @@ import numpy as np
 from splitbrain.checkers._common import describe
 from splitbrain.checkers.versions._versions import VersionHistory
 from splitbrain.harness.history import History
+from splitbrain.harness.verdict import Evidence
 
 
 class VersionDescriber:
@@ -79,6 +80,21 @@ class VersionDescriber:
     def describe_operations(self, operations: list[int]) -> list[str]:
         """Describe each operation, in invocation order."""
         return [self.describe_operation(one) for one in sorted(set(operations)) if one >= 0]
+
+    def build_evidence(
+        self, kind: str, version: int, description: str, operations: list[int], accused: int | None = None
+    ) -> Evidence:
+        """Return the evidence of an anomaly. With `accused`, it also has the observed writes."""
+        if accused is not None:
+            operations = self.add_writers_of_observed_values(operations, accused)
+        return Evidence(
+            kind=describe.slugify(kind),
+            summary=f"{kind.capitalize()}{self.format_key_suffix(version)}: {description}.",
+            operations=self.list_event_indices(operations),
+            accused=None if accused is None else self.get_invocation_index(accused),
+            key=self.get_key(version),
+            details={"kind": kind, "operations": self.describe_operations(operations)},
+        )
 
     def find_first_witness_of_version(self, version: int) -> int:
         """Return the operation whose completion was the first proof that `version` had been written.

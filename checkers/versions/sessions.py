@@ -44,7 +44,6 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.findings import select_examples
 from splitbrain.checkers._common.initial_values import annotate_with_initial_values
 from splitbrain.checkers._common.register_columns import NotARegister
@@ -289,14 +288,14 @@ class _SessionCheck:
                     f"{describer.describe_operation(writer)}"
                 )
             kind = "read from nowhere" if writer < 0 else "read from the future"
-            found.append(self._build_evidence(kind, version, text, [at, writer], at))
+            found.append(self.describer.build_evidence(kind, version, text, [at, writer], at))
         return found + self._find_version_number_conflicts()
 
     def _find_version_number_conflicts(self) -> list[Evidence]:
         """Return evidence that one value got two version numbers, or that two values got the same number."""
         describer = self.describer
         return [
-            self._build_evidence(
+            self.describer.build_evidence(
                 "version numbers",
                 version,
                 *describer.explain_version_number_conflict(version, *operations),
@@ -323,7 +322,7 @@ class _SessionCheck:
                 f"and then {describer.describe_operation(operation)}: whichever value is "
                 f"the older, the session went back"
             )
-            return self._build_evidence(
+            return self.describer.build_evidence(
                 guarantee,
                 version,
                 text,
@@ -339,7 +338,7 @@ class _SessionCheck:
             f"{describer.describe_operation(earlier_operation)}, "
             f"and then {describer.describe_operation(operation)}, which is older: {why}"
         )
-        return self._build_evidence(
+        return self.describer.build_evidence(
             guarantee, version, text, [earlier_operation, operation, *shown], operation
         )
 
@@ -361,7 +360,9 @@ class _SessionCheck:
         )
         why, shown = describer.explain_version_order(target, source)
         text = f"{knew}; and then {describer.describe_operation(operation)}, which is older: {why}"
-        return self._build_evidence(guarantee, target, text, [writer, via, operation, *shown], operation)
+        return self.describer.build_evidence(
+            guarantee, target, text, [writer, via, operation, *shown], operation
+        )
 
     def _record_cycle(self, guarantee: str, cycle: list[tuple[int, int]]) -> None:
         """Record a cycle in the order of versions as a violation of `guarantee`."""
@@ -385,7 +386,7 @@ class _SessionCheck:
         demanding = [operation for _, operation in cycle if operation >= 0]
         offending_operation = demanding[-1] if demanding else operations[-1]
         self.evidence[guarantee] = [
-            self._build_evidence(guarantee, cycle[-1][0], text, operations, offending_operation)
+            self.describer.build_evidence(guarantee, cycle[-1][0], text, operations, offending_operation)
         ]
 
     def _find_previous_operation_on_version(self, operation: int, version: int) -> int:
@@ -395,20 +396,6 @@ class _SessionCheck:
         own = (self.session == self.session[operation]) & (columns.start < columns.start[operation])
         found = np.flatnonzero(own & ((columns.observed == version) | (columns.written == version)))
         return int(found[-1]) if len(found) else -1
-
-    def _build_evidence(
-        self, kind: str, version: int, description: str, operations: list[int], offending_operation: int
-    ) -> Evidence:
-        describer = self.describer
-        operations = describer.add_writers_of_observed_values(operations, offending_operation)
-        return Evidence(
-            kind=describe.slugify(kind),
-            summary=f"{kind.capitalize()}{describer.format_key_suffix(version)}: {description}.",
-            operations=describer.list_event_indices(operations),
-            accused=describer.get_invocation_index(offending_operation),
-            key=describer.get_key(version),
-            details={"kind": kind, "operations": describer.describe_operations(operations)},
-        )
 
     # --- The verdict ---------------------------------------------------------------------------------------
 

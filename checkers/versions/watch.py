@@ -359,7 +359,7 @@ class _WatchCheck:
                         f"{describer.describe_operation(again)}, {text}: "
                         "whichever value is the older, it went back"
                     )
-                yield self._build_version_evidence("back", int(columns.observed[at]), text, shown)
+                yield self.describer.build_evidence("back", int(columns.observed[at]), text, shown)
 
     def check_values_and_indices(self) -> Iterator[Evidence]:
         """Yield evidence of wrong values and wrong indices in the responses.
@@ -376,14 +376,14 @@ class _WatchCheck:
             text = (
                 f"{describer.describe_operation(at)}, but no client wrote {describer.format_value(version)}"
             )
-            yield self._build_version_evidence("read from nowhere", version, text, [at])
+            yield self.describer.build_evidence("read from nowhere", version, text, [at])
         for version, one, other in find_version_number_conflicts(versions):
             text, shown = describer.explain_version_number_conflict(version, one, other)
-            yield self._build_version_evidence("index", version, text, shown)
+            yield self.describer.build_evidence("index", version, text, shown)
         cycle = build_version_order_graph(versions).find_short_cycle()
         if cycle:
             text, shown = describer.explain_cycle(cycle, lambda version, label: ("", []))
-            yield self._build_version_evidence("index", cycle[-1][0], text, shown)
+            yield self.describer.build_evidence("index", cycle[-1][0], text, shown)
 
     # --- Evidence and metrics ----------------------------------------------------------------------------
 
@@ -401,18 +401,6 @@ class _WatchCheck:
             operations=describe.list_event_indices(self.history, [row, *rows]),
             key=key,
             details={"kind": kind},
-        )
-
-    def _build_version_evidence(
-        self, kind: str, version: int, description: str, operations: list[int]
-    ) -> Evidence:
-        describer = self.describer
-        return Evidence(
-            kind=describe.slugify(kind),
-            summary=f"{kind.capitalize()}{describer.format_key_suffix(version)}: {description}.",
-            operations=describer.list_event_indices(operations),
-            key=describer.get_key(version),
-            details={"kind": kind, "operations": describer.describe_operations(operations)},
         )
 
     def compute_metrics(self) -> dict[str, Any]:

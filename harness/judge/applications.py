@@ -18,9 +18,9 @@ from msgspec.structs import replace
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.history import History
 from splitbrain.harness.judge import causes
-from splitbrain.harness.judge.checker import Checker
 from splitbrain.harness.judge.losses import list_lost_writes
 from splitbrain.harness.judge.weakening import Loss
+from splitbrain.harness.records.checker import Checker
 from splitbrain.harness.verdict import ROWS, Evidence, Verdict
 
 _MAY_FOLLOW_LOSS = (

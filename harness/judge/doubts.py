@@ -21,8 +21,8 @@ import msgspec
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.history import History
 from splitbrain.harness.judge.causes import UNTIMED_KINDS
-from splitbrain.harness.judge.checker import Checker
 from splitbrain.harness.judge.outcomes import verdict_to_outcome
+from splitbrain.harness.records.checker import Checker
 from splitbrain.harness.store import Outcome, ProblemRecord
 from splitbrain.harness.verdict import CONTROLLED, EXCUSED_BY, LIVENESS_EXCUSES, Excuse, Verdict
 

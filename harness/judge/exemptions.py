@@ -22,7 +22,6 @@ from msgspec import structs
 
 from splitbrain.harness.history import FAIL, OK, History
 from splitbrain.harness.judge import applications, causes, remarks
-from splitbrain.harness.judge.checker import Checker
 from splitbrain.harness.judge.cutoff import is_sound_on_prefix
 from splitbrain.harness.judge.judgement import collect_sentences
 from splitbrain.harness.judge.operations import can_weaken, is_write
@@ -33,6 +32,7 @@ from splitbrain.harness.judge.weakening import (
     weaken_history,
 )
 from splitbrain.harness.judge.windows import Terms, Window, list_windows
+from splitbrain.harness.records.checker import Checker
 from splitbrain.harness.verdict import (
     EXCUSED_BY,
     RECOVERY_EXEMPT_FROM,

@@ -13,9 +13,9 @@ from dataclasses import dataclass
 from msgspec.structs import replace
 
 from splitbrain.harness.history import NEMESIS, History
-from splitbrain.harness.judge.checker import Checker
 from splitbrain.harness.judge.exemptions import apply_terms
 from splitbrain.harness.judge.windows import Terms
+from splitbrain.harness.records.checker import Checker
 from splitbrain.harness.verdict import Verdict
 
 

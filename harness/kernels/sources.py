@@ -23,6 +23,7 @@ SOURCES = (
         "harness/faults/kinds",
     ),
     *("harness/records/availability.py", "harness/records/losable_nodes.py", "harness/records/options.py"),
+    "harness/records/checker.py",
     *("harness/limits.py", "harness/terminal.py", "harness/errors.py"),
 )
 """The files and directories that a kernel may depend on."""

@@ -17,23 +17,11 @@ A run of the survey can fail for a reason that it was not meant to test. These c
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Literal, Protocol
+from typing import TYPE_CHECKING, Literal
 
 if TYPE_CHECKING:  # clients import adapters on hosts that have only the standard library
-    from splitbrain.harness.verdict import Verdict
-
-
-class _RunResults(Protocol):
-    """The part of a run's results (`harness.store.Results`) that `KnownResult.matches` reads."""
-
-    @property
-    def outcome(self) -> str: ...
-    @property
-    def summary(self) -> str: ...
-    @property
-    def verdicts(self) -> Sequence[Verdict]: ...
+    from splitbrain.harness.records.run import Results
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,7 +42,7 @@ class KnownResult:
     keys: tuple[str, ...] = ()
     """Keys or kinds of failure, such as "lost-write", of which the run must show one."""
 
-    def matches(self, results: _RunResults) -> bool:
+    def matches(self, results: Results) -> bool:
         """Return whether a run has the outcome `expected` and the text `shown`.
 
         `harness.store.signatures.shows_known_result` also compares the keys.

@@ -31,7 +31,6 @@ from splitbrain.harness.faults.kinds import FaultId, FaultRecord, decode_record,
 from splitbrain.harness.faults.operations import is_fault_start, parse_fault_name
 from splitbrain.harness.faults.requests import RequestPlace
 from splitbrain.nemesis.values import describe_explicit_value, list_victims
-from splitbrain.nemesis.values import list_partition_sides as list_partition_sides
 
 Seconds = Annotated[float, msgspec.Meta(ge=0)]
 Count = Annotated[int, msgspec.Meta(ge=0)]

@@ -12,8 +12,7 @@ from typing import Literal
 import msgspec
 
 from splitbrain.harness.records import formats
-from splitbrain.harness.store import paths
-from splitbrain.harness.store.upgrade import upgrade
+from splitbrain.harness.store import paths, run_directory
 
 FILE = "calls.json"
 
@@ -58,9 +57,8 @@ def write(directory: Path, record: CallRecord) -> None:
 
 
 def read(directory: Path) -> CallRecord:
-    """Return the run's record, which may be empty. Raises OSError, StoreError and msgspec.MsgspecError."""
+    """Return the run's record, which may be empty. Raises StoreError."""
     try:
-        data = paths.require_safe_path(directory / FILE).read_bytes()
+        return run_directory.read(directory / FILE, CallRecord)
     except FileNotFoundError:
         return CallRecord()
-    return msgspec.json.decode(upgrade(FILE, data, directory / FILE), type=CallRecord)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator
 from functools import cache
-from pathlib import Path, PurePath
+from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -32,11 +32,6 @@ PRIVATE = (
 """The names of the files and directories that may hold secrets. No other file of a store may."""
 
 _ERROR = re.compile(rb'"error":("(?:[^"\\\n]++|\\.)*+")')
-
-
-def is_private(path: PurePath) -> bool:
-    """Return whether a file, whose path is relative to its store, may hold secrets."""
-    return any(PurePath(part).match(pattern) for part in path.parts[2:] for pattern in PRIVATE)
 
 
 class PublicFiles:

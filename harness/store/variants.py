@@ -7,8 +7,7 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.harness.records import formats
-from splitbrain.harness.store import paths
-from splitbrain.harness.store.upgrade import upgrade
+from splitbrain.harness.store import paths, run_directory
 
 FILE = "variants.json"
 
@@ -24,9 +23,8 @@ def write_variants(directory: Path, variants: dict[str, list[str]]) -> None:
 
 
 def read_variants(directory: Path) -> dict[str, list[str]]:
-    """Return the variants of each key. Raises OSError, StoreError and msgspec.MsgspecError."""
+    """Return the variants of each key. Raises StoreError."""
     try:
-        data = paths.require_safe_path(directory / FILE).read_bytes()
+        return run_directory.read(directory / FILE, _Record).variants
     except FileNotFoundError:
         return {}
-    return msgspec.json.decode(upgrade(FILE, data, directory / FILE), type=_Record).variants

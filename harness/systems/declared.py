@@ -4,14 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from difflib import get_close_matches
-from typing import TypeVar
 
 from splitbrain.harness.records.options import Options
 from splitbrain.harness.records.promises import Promise
 from splitbrain.harness.systems.abilities import HasThirdPartyNodes, Maintainable, RestrictsMaintenance
 from splitbrain.harness.systems.system import System
-
-_Value = TypeVar("_Value")
 
 
 def list_maintenance_operations(system: object, options: Options) -> list[str]:
@@ -29,7 +26,8 @@ def list_third_party_nodes(system: object, options: Options) -> tuple[str, ...]:
 
 def get_bound_origins(system: object) -> Mapping[str, str]:
     """Return where the time bounds "recovery" and "failover" come from, unless an adapter has set them."""
-    if (origins := _get(system, "bound_origins", dict)) is not None:
+    origins: Mapping[str, str] | None = getattr(system, "bound_origins", None)
+    if origins is not None:
         return origins
     method = System.get_fault_duration_seconds
     is_default = getattr(getattr(system, method.__name__, None), "__func__", None) is method
@@ -38,7 +36,7 @@ def get_bound_origins(system: object) -> Mapping[str, str]:
 
 def get_recovery_limit_seconds(system: object) -> float | None:
     """Return how long a system may take in all if its time to recover is only a default, or else None."""
-    return _get(system, "recovery_limit_seconds", float)
+    return getattr(system, "recovery_limit_seconds", None)
 
 
 def find_longest_recovery(system: System, options: Options) -> tuple[float, str]:
@@ -94,8 +92,3 @@ def get_unknown_bug_error(system: System, bug: str) -> str | None:
         return f"there are none to be put into {system.name}"
     near = get_close_matches(bug, known, 1, 0.5)
     return f"no such bug{f'; is it {near[0]}?' if near else ''} `splitbrain bugs` lists them"
-
-
-def _get(system: object, name: str, kind: type[_Value]) -> _Value | None:
-    value = getattr(system, name, None)
-    return value if isinstance(value, kind) else None

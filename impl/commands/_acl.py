@@ -219,3 +219,13 @@ def format_go_timestamp(text: str) -> str:
     whole, fraction, zone = found.groups("")
     offset = "+0000 UTC" if zone == "Z" else zone.replace(":", "")
     return f"{whole.replace('T', ' ')}{fraction} {offset}"
+
+
+def print_list(plural: str, pretty: Callable[[Any, bool], Iterator[str]], arguments: Arguments) -> None:
+    """Print all policies, roles or tokens, as `plural` says."""
+    arguments.require_positional_arguments(0)
+    client = Client(arguments)
+    found = call_with_error_prefix(
+        f"cannot list the {plural}", lambda: client.request_json("GET", f"/v1/acl/{plural}")
+    )
+    print_acl_object(arguments, found, pretty)

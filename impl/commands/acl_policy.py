@@ -6,6 +6,7 @@ Source: Consul, command/acl/policy.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 from splitbrain.impl.commands import _acl as acl
@@ -90,13 +91,7 @@ def _read_policy(arguments: Arguments) -> None:
     acl.print_acl_object(arguments, policy, _format_policy)
 
 
-def _list_policies(arguments: Arguments) -> None:
-    arguments.require_positional_arguments(0)
-    client = Client(arguments)
-    policies = call_with_error_prefix(
-        "cannot list the policies", lambda: client.request_json("GET", "/v1/acl/policies")
-    )
-    acl.print_acl_object(arguments, policies, _format_policies)
+_list_policies = partial(acl.print_list, "policies", _format_policies)
 
 
 ID = Flag("id", "The policy's id, or a prefix of it.", value="id")

@@ -6,6 +6,7 @@ Source: Consul, command/acl/role.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 from splitbrain.impl.commands import _acl as acl
@@ -102,13 +103,7 @@ def _read_role(arguments: Arguments) -> None:
     acl.print_acl_object(arguments, role, _format_role)
 
 
-def _list_roles(arguments: Arguments) -> None:
-    arguments.require_positional_arguments(0)
-    client = Client(arguments)
-    roles = call_with_error_prefix(
-        "cannot list the roles", lambda: client.request_json("GET", "/v1/acl/roles")
-    )
-    acl.print_acl_object(arguments, roles, _format_roles)
+_list_roles = partial(acl.print_list, "roles", _format_roles)
 
 
 ID = Flag("id", "The role's id, or a prefix of it.", value="id")

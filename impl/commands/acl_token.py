@@ -6,6 +6,7 @@ Source: Consul, command/acl/token.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 from splitbrain.impl.commands import _acl as acl
@@ -191,13 +192,7 @@ def _format_expanded_token(token: Mapping[str, Any], with_metadata: bool) -> Ite
     yield f"Down Policy: {token['AgentACLDownPolicy']}"
 
 
-def _list_tokens(arguments: Arguments) -> None:
-    arguments.require_positional_arguments(0)
-    client = Client(arguments)
-    tokens = call_with_error_prefix(
-        "cannot list the tokens", lambda: client.request_json("GET", "/v1/acl/tokens")
-    )
-    acl.print_acl_object(arguments, tokens, _format_tokens)
+_list_tokens = partial(acl.print_list, "tokens", _format_tokens)
 
 
 WHICH = (

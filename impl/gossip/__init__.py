@@ -25,12 +25,10 @@ Sources: SWIM (Das, Gupta, Motivala 2002), Lifeguard (Dadgar, Phillips, Currey 2
 hashicorp/memberlist and hashicorp/serf, whose wire protocol this package implements.
 """
 
-from .config import LAN, LOCAL, WAN, Config
+from .config import LAN, WAN, Config
 from .coordinates import Coordinate
 from .effects import (
     Address,
-    Change,
-    Effect,
     JoinFinished,
     LeaveFinished,
     LogWarning,
@@ -41,25 +39,20 @@ from .effects import (
     Query,
     QueryResult,
     SendDatagram,
-    Status,
     UserEvent,
 )
-from .errors import InvalidName, MalformedMessage, PayloadTooLarge
+from .errors import MalformedMessage, PayloadTooLarge
 from .serf import NAME_BYTES_MAX, Gossip
 from .stream import StreamReader
 
 __all__ = [
     "LAN",
-    "LOCAL",
     "NAME_BYTES_MAX",
     "WAN",
     "Address",
-    "Change",
     "Config",
     "Coordinate",
-    "Effect",
     "Gossip",
-    "InvalidName",
     "JoinFinished",
     "LeaveFinished",
     "LogWarning",
@@ -72,7 +65,6 @@ __all__ = [
     "Query",
     "QueryResult",
     "SendDatagram",
-    "Status",
     "StreamReader",
     "UserEvent",
 ]

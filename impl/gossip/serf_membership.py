@@ -32,7 +32,6 @@ from typing import Literal
 
 from . import formulas, serf_messages, wire
 from .broadcasts import TransmitQueue
-from .config import QUEUE_DEPTH_MAX as QUEUE_DEPTH_MAX
 from .config import Config
 from .coordinates import Coordinate, CoordinateCache
 from .copy_on_write import CopyOnWriteDict

@@ -18,11 +18,6 @@ from .errors import MalformedMessage
 from .wire import FieldReader, MessageKind
 
 
-def encode_user_message(payload: bytes) -> bytes:
-    """Encode a user message for a stream, with a header that gives its length."""
-    return bytes((MessageKind.USER,)) + wire.encode_msgpack({"UserMsgLen": len(payload)}) + payload
-
-
 class StreamReader:
     """An incremental parser for the single message on a stream."""
 

@@ -193,8 +193,7 @@ StreamMessage = PushPull | Ping | Ack | UserMessage | ErrorReply
 def encode(message: PacketMessage | StreamMessage) -> bytes:
     """Encode one message, without the compound or checksum header that `encode_packet` adds.
 
-    A `UserMessage` is encoded for a datagram. `stream.encode_user_message` encodes one for a TCP
-    stream.
+    A `UserMessage` is encoded for a datagram.
     """
     match message:
         case Ping():

@@ -12,26 +12,16 @@ Rules
 commands, and `machine` combines them. `impl.features` defines the actual tables, queries and commands.
 """
 
-from splitbrain.impl.state.errors import GarbledCommand, GarbledSnapshot, IndexOutOfOrder, StateError
+from splitbrain.impl.state.errors import GarbledSnapshot, StateError
 from splitbrain.impl.state.machine import StateMachine
-from splitbrain.impl.state.requests import (
-    AnyCommand,
-    Command,
-    IncrementalCommand,
-    Query,
-    Unsigned,
-    encode_command,
-)
+from splitbrain.impl.state.requests import Command, IncrementalCommand, Query, Unsigned, encode_command
 from splitbrain.impl.state.store import Store, TableSchema
 from splitbrain.impl.state.watches import Watch, WatchRegistry
 
 __all__ = [
-    "AnyCommand",
     "Command",
-    "GarbledCommand",
     "GarbledSnapshot",
     "IncrementalCommand",
-    "IndexOutOfOrder",
     "Query",
     "StateError",
     "StateMachine",

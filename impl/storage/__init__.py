@@ -11,7 +11,6 @@ Rules
 """
 
 from splitbrain.impl.storage.errors import CorruptData, DiskFailed, StorageError, UnknownVersion
-from splitbrain.impl.storage.format import TornTail
 from splitbrain.impl.storage.storage import Storage
 
-__all__ = ["CorruptData", "DiskFailed", "Storage", "StorageError", "TornTail", "UnknownVersion"]
+__all__ = ["CorruptData", "DiskFailed", "Storage", "StorageError", "UnknownVersion"]

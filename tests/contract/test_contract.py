@@ -13,7 +13,6 @@ import splitbrain
 from splitbrain.harness import store
 from splitbrain.harness.assembly import build_test, find_workload, list_workload_names
 from splitbrain.harness.campaigns.hunt.space import build_trial_space
-from splitbrain.harness.campaigns.hunt.trials import draw_trial
 from splitbrain.harness.campaigns.shrinking.script_extraction import extract_script
 from splitbrain.harness.campaigns.shrinking.script_injection import build_script_test
 from splitbrain.harness.faults.kinds import KINDS
@@ -32,6 +31,7 @@ from splitbrain.harness.worlds import CAPABILITIES
 from splitbrain.harness.worlds.capabilities import DISK_JOURNAL
 from splitbrain.nemesis import NemesisError
 from tests.support.commands import ROOT, get_only_run, require_programs, run_test
+from tests.support.hunt_trials import draw_trial
 from tests.support.privileges import require_real_processes
 from tests.workloads.controls.rows import ROWS, Row
 from tests.workloads.controls.system import Broken, VirtualTime

@@ -5,7 +5,7 @@ import shutil
 from pathlib import Path
 from typing import Any
 
-from splitbrain.harness.store.public_files import is_private
+from tests.support.leaks import is_private
 
 EXAMPLES = Path(__file__).parents[2] / "docs" / "examples" / "nightly"
 STORE = "splitbrain-night"

@@ -14,7 +14,8 @@ from splitbrain.impl.formats import snapshot_archive
 from splitbrain.impl.program import BROKEN_INPUT, FatalError, program
 from splitbrain.impl.real_ports import SystemDisk, make_system_ports
 from splitbrain.impl.server.data_directory import FORMATS
-from splitbrain.impl.state import GarbledCommand, GarbledSnapshot
+from splitbrain.impl.state import GarbledSnapshot
+from splitbrain.impl.state.errors import GarbledCommand
 from splitbrain.impl.storage.format import decode_snapshot, encode_snapshot
 from tests.support import states
 from tests.support.addresses import subnet

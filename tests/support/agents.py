@@ -15,7 +15,6 @@ from typing import Any, cast
 
 from splitbrain.impl.config import AgentConfig
 from splitbrain.impl.features.kv import Get, Pair, Set
-from splitbrain.impl.gossip import LOCAL
 from splitbrain.impl.ports import Address, Listener, Ports
 from splitbrain.impl.raft import Config as RaftConfig
 from splitbrain.impl.raft import Raft, Role
@@ -23,6 +22,7 @@ from splitbrain.impl.real_ports import SystemDisk, SystemNetwork, make_system_po
 from splitbrain.impl.requests import FailureCode, Options, Reply, RequestFailed
 from splitbrain.impl.server.agent import Agent
 from tests.support.addresses import subnet
+from tests.support.local_gossip import LOCAL
 
 MILLISECOND_NS = 1_000_000
 QUICK_GOSSIP = replace(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from splitbrain.harness.campaigns.hunt.draw import Settings, draw_in_space
 from splitbrain.harness.campaigns.hunt.experience import TrialStatistics
 from splitbrain.harness.campaigns.hunt.images import ImageShare
 from splitbrain.harness.campaigns.hunt.places import PlaceSearch
@@ -37,3 +38,25 @@ def draw_aimed_trial(
     """Draw a trial with faults at the learned places whose turn it is, or return None if none can run."""
     trial = places.draw_trial(space, seed, "some", experience)
     return None if trial is None else trial.entry
+
+
+def draw_trial(
+    space: TrialSpace,
+    seed: int,
+    settings: Settings = "some",
+    experience: TrialStatistics | None = None,
+    style_quantile: float | None = None,
+    plan_name: str | None = None,
+) -> EntryRecord:
+    """Choose a random workload, faults and settings for one trial of a hunt, based on `seed`.
+
+    `style_quantile` selects the named plan to try first (`PlanSampler.draw`), and `plan_name` the only one.
+    Raises PlanError if no runnable trial fits the user's options.
+    """
+    return draw_in_space(
+        space,
+        seed,
+        settings,
+        experience,
+        lambda sampler: sampler.draw_named(plan_name) if plan_name else sampler.draw(style_quantile),
+    ).entry

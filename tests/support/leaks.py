@@ -4,8 +4,9 @@ import base64
 import gzip
 import re
 from contextlib import suppress
+from pathlib import PurePath
 
-from splitbrain.harness.store.public_files import is_private
+from splitbrain.harness.store.public_files import PRIVATE
 
 
 def unpack(data):
@@ -37,3 +38,8 @@ def find_leaks(outputs, pattern):
             ]
         )
     }
+
+
+def is_private(path: PurePath) -> bool:
+    """Return whether a file, whose path is relative to its store, may hold secrets."""
+    return any(PurePath(part).match(pattern) for part in path.parts[2:] for pattern in PRIVATE)

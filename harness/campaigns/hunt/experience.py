@@ -104,7 +104,6 @@ class TrialStatistics:
             for entry in entries
             for run in entry.trial_runs
         )
-        self.has_checked_trials = bool(trials)
         failed_cells = [entry for entry in with_cells if entry.cell and entry.outcome in FAILED]
         for counter in (self._tried, self._wasted):  # most faults would only show that failure again
             counter.update(entry.workload for entry in failed_cells)

@@ -11,8 +11,9 @@ from pathlib import Path
 
 from splitbrain.harness import report, store
 from splitbrain.harness.campaigns import index
-from splitbrain.harness.campaigns.hunt import durability, trials
+from splitbrain.harness.campaigns.hunt import durability
 from splitbrain.harness.campaigns.hunt.checklist import Checklist, create_checklist_record, read_last_tried
+from splitbrain.harness.campaigns.hunt.draw import draw_in_space
 from splitbrain.harness.campaigns.hunt.images import ImageShare
 from splitbrain.harness.campaigns.hunt.obstacles import StartFailureDetector
 from splitbrain.harness.campaigns.hunt.places import PlaceSearch, drop_places
@@ -54,7 +55,7 @@ def create_hunt_record(
     checklist: Mode | None = None,
 ) -> NightRecord:
     """Return the record of a hunt that has not begun. Raises PlanError if no trial can be drawn."""
-    trials.draw_trial(space, seed)
+    draw_in_space(space, seed, "some")
     return NightRecord(
         started=store.format_current_time(),
         plan=PlanRecord(path=None, text=""),

@@ -220,13 +220,13 @@ class SuggestedCommand(NamedTuple):
     command: str
 
 
-def suggest_command(root: Path, bug: Bug, group: FailureGroup | None = None) -> SuggestedCommand | None:
+def suggest_command(root: Path, bug: Bug) -> SuggestedCommand | None:
     """Return the most useful command for investigating a bug, or None if all its runs were deleted.
 
-    In order of preference, the command replays the bug's shrunk scenario or the script with which a hunt
-    repeated it (`group`), shrinks its scenario, or repeats its run.
+    In order of preference, the command replays the bug's shrunk scenario, shrinks its scenario, or repeats
+    its run.
     """
-    return _suggest_rerun(root, [*bug.runs, bug.last], group)
+    return _suggest_rerun(root, [*bug.runs, bug.last])
 
 
 def suggest_commands(

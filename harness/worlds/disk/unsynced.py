@@ -34,8 +34,6 @@ from splitbrain.harness.worlds.disk.writeback import (
 )
 from splitbrain.harness.worlds.losses import Change
 
-SECTOR_BYTES = writeback.SECTOR_BYTES
-
 WRITTEN_BACK_SECONDS = 30.0
 """The default of Linux's vm.dirty_expire_centisecs, in seconds."""
 

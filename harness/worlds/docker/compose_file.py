@@ -47,8 +47,6 @@ class Project:
     """The Compose file, several of them or their directory, as the user named it."""
     model: Mapping[str, Any]
     """The output of `docker compose config`."""
-    has_variables: bool
-    """Whether the run's settings have overridden any of the file's variables."""
     share: Sequence[str] = ()
     """The user's resources that the run may use in place."""
     secret_variables: Mapping[str, str] = field(default_factory=dict, repr=False)
@@ -287,7 +285,7 @@ def read_project(
         raise SetupError(f"{file}: it has no services; set COMPOSE_PROFILES if they all have profiles")
     named = {one.get("environment") for key in ("secrets", "configs") for one in model.get(key, {}).values()}
     secret_variables = {name: value for name, value in variables.items() if name in named}
-    return Project(file, model, bool(variables), _split_list(share), secret_variables, egress == "deny")
+    return Project(file, model, _split_list(share), secret_variables, egress == "deny")
 
 
 def _split_list(text: str | None) -> list[str]:

@@ -194,21 +194,6 @@ class Cluster:
         """Return the ids of all servers except `names`."""
         return [name for name in self.servers if name not in names]
 
-    def compute_run_checksum(self) -> int:
-        """Return a checksum of the run so far, for testing determinism."""
-        states = [
-            (server.id, server.life, server.applied_index, server.machine.compute_digest())
-            for server in self.servers.values()
-        ]
-        summary = (
-            self.now_ns,
-            self._serial,
-            self.committed_index,
-            sorted(self.invariants.leaders.items()),
-            states,
-        )
-        return zlib.crc32(repr((summary, self._network.random(), self._disks.random())).encode())
-
     # ---- Time
 
     def advance_time(self, duration_ns: int) -> None:

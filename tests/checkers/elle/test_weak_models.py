@@ -322,7 +322,6 @@ def test_the_reason_names_what_each_saw(analysed: Analyse) -> None:
 def test_every_model_has_a_rule_and_the_documentation_names_it() -> None:
     assert set(rules.RULES) == set(consistency.MODELS)
     page = (Path(__file__).parents[3] / "docs/reference/transactions.md").read_text()
-    tables = rules.format_markdown_tables()
     for name in (*rules.RULES, *consistency.SYNONYMS):
         assert f"`{name}`" in page
-        assert name in tables
+    assert {rule.method for rule in rules.RULES.values()} == set(rules.METHODS)

@@ -185,7 +185,7 @@ def test_the_dependencies_of_compose_services():
         "api": {"depends_on": {"db": {}}, "environment": {"URL": "redis://cache:6379"}, "scale": 2},
         "proxy": {"depends_on": {"api": {}}},
     }
-    found = list_dependencies(Project("compose.yaml", {"services": services}, has_variables=False))
+    found = list_dependencies(Project("compose.yaml", {"services": services}))
     assert found["api-1"] == {"api-2", "db", "cache"}
     assert found["proxy"] == {"api-1", "api-2", "db", "cache"}
     assert found["db"] == {"cache", "mail"}

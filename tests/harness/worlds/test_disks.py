@@ -21,7 +21,8 @@ from splitbrain.harness.systems.redis.adapter import build_start_script
 from splitbrain.harness.worlds import conformance
 from splitbrain.harness.worlds.conformance.suite import RANDOM_OUTCOME_ATTEMPTS
 from splitbrain.harness.worlds.disk import corruption, fuse, unsynced
-from splitbrain.harness.worlds.disk.unsynced import SECTOR_BYTES, DirectoryJournal, UnsyncedWrites
+from splitbrain.harness.worlds.disk.unsynced import DirectoryJournal, UnsyncedWrites
+from splitbrain.harness.worlds.disk.writeback import SECTOR_BYTES
 from splitbrain.harness.worlds.netns.cluster import Netns, NetnsCluster
 from splitbrain.harness.worlds.real.disk_faults import DISK_CAPABILITIES
 from tests.harness.worlds.lent import Lent

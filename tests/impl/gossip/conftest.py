@@ -9,16 +9,9 @@ from typing import Any
 
 import pytest
 
-from splitbrain.impl.gossip import (
-    LOCAL,
-    Address,
-    Effect,
-    Gossip,
-    MalformedMessage,
-    OpenStream,
-    SendDatagram,
-    StreamReader,
-)
+from splitbrain.impl.gossip import Address, Gossip, MalformedMessage, OpenStream, SendDatagram, StreamReader
+from splitbrain.impl.gossip.effects import Effect
+from tests.support.local_gossip import LOCAL
 
 
 class SocketAgent(asyncio.DatagramProtocol):

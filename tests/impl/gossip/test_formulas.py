@@ -6,9 +6,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from splitbrain.impl.gossip import LAN, LOCAL, WAN, Config, formulas
+from splitbrain.impl.gossip import LAN, WAN, Config, formulas
 from splitbrain.impl.gossip.config import MILLISECOND, SECOND
 from tests.support import gossip_bounds
+from tests.support.local_gossip import LOCAL
 
 
 @pytest.mark.parametrize(

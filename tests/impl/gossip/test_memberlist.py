@@ -15,7 +15,6 @@ from splitbrain.impl.gossip import (
     LAN,
     Address,
     Config,
-    Effect,
     Gossip,
     LogWarning,
     MemberChanged,
@@ -26,6 +25,7 @@ from splitbrain.impl.gossip import (
 )
 from splitbrain.impl.gossip.config import MILLISECOND, SECOND
 from splitbrain.impl.gossip.coordinates import CoordinateCache
+from splitbrain.impl.gossip.effects import Effect
 from splitbrain.impl.gossip.wire import Ack, Alive, IndirectPing, Nack, Ping, PushPull, Suspect
 
 NAMES = "bcdef"

@@ -10,13 +10,14 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from splitbrain.impl.gossip import LAN, LOCAL, Config, Gossip, MemberChanged
+from splitbrain.impl.gossip import LAN, Config, Gossip, MemberChanged
 from splitbrain.impl.gossip.config import SECOND
 from splitbrain.impl.gossip.memberlist import _Probe
 from splitbrain.impl.gossip.table import Node
 from splitbrain.impl.gossip.wire import Alive, Dead, NodeState
 from splitbrain.impl.simulation.gossip.pool import Pool
 from tests.support import gossip_bounds
+from tests.support.local_gossip import LOCAL
 
 # --- promises
 

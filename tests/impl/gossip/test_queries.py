@@ -7,7 +7,6 @@ import random
 import pytest
 
 from splitbrain.impl.gossip import (
-    LOCAL,
     Gossip,
     MalformedMessage,
     PayloadTooLarge,
@@ -18,6 +17,7 @@ from splitbrain.impl.gossip import (
     wire,
 )
 from splitbrain.impl.gossip.serf import join_pool_without_messages
+from tests.support.local_gossip import LOCAL
 
 ASKER = ("127.0.0.9", 7946)
 

@@ -17,13 +17,14 @@ from dataclasses import replace
 from pathlib import Path
 
 from splitbrain.impl.config import AgentConfig
-from splitbrain.impl.gossip import LOCAL, Address, Gossip, JoinFinished, OpenStream, Query, keys
+from splitbrain.impl.gossip import Address, Gossip, JoinFinished, OpenStream, Query, keys
 from splitbrain.impl.real_ports import SystemDisk, make_system_ports
 from splitbrain.impl.server.keyring import GossipKeyring
 from splitbrain.impl.server.pool import Pool
 from splitbrain.impl.server.servers import build_lan_tags
 from tests.support import recordings
 from tests.support.agents import eventually
+from tests.support.local_gossip import LOCAL
 from tests.support.recordings import CONSUL, needs_consul
 from tests.support.wiretap import Tap
 

@@ -17,10 +17,11 @@ from typing import Any
 import pytest
 
 from splitbrain.impl.config import AgentConfig
-from splitbrain.impl.gossip import LOCAL, Gossip, LeaveFinished, MemberChanged, UserEvent, keys
+from splitbrain.impl.gossip import Gossip, LeaveFinished, MemberChanged, UserEvent, keys
 from splitbrain.impl.real_ports import SystemDisk, make_system_ports
 from splitbrain.impl.server.keyring import GossipKeyring
 from splitbrain.impl.server.pool import Pool
+from tests.support.local_gossip import LOCAL
 
 SERF = shutil.which("serf")
 

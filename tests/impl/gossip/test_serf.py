@@ -10,7 +10,6 @@ import pytest
 from splitbrain.impl.gossip import (
     LAN,
     Gossip,
-    InvalidName,
     JoinFinished,
     LeaveFinished,
     LogWarning,
@@ -21,6 +20,7 @@ from splitbrain.impl.gossip import (
     wire,
 )
 from splitbrain.impl.gossip.config import SECOND
+from splitbrain.impl.gossip.errors import InvalidName
 from splitbrain.impl.gossip.serf_messages import JoinIntent, LeaveIntent
 from splitbrain.impl.gossip.stream import StreamReader
 from splitbrain.impl.simulation.gossip.pool import Pool

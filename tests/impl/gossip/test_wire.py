@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from splitbrain.impl.gossip import MalformedMessage, StreamReader, serf_messages, stream, wire
+from splitbrain.impl.gossip import MalformedMessage, StreamReader, serf_messages, wire
 from splitbrain.impl.gossip.serf_messages import (
     EventMessage,
     EventsAtLamportTime,
@@ -65,7 +65,8 @@ def test_a_stream_is_read_as_it_was_written_however_it_is_cut(message: wire.Stre
 @given(users, st.integers(1, 9))
 def test_a_user_message_on_a_stream_has_its_length_in_front(message: wire.UserMessage, size: int) -> None:
     """memberlist net.go `sendUserMsg`."""
-    assert _read_in_pieces(stream.encode_user_message(message.payload), size) == message
+    header = bytes((wire.MessageKind.USER,)) + wire.encode_msgpack({"UserMsgLen": len(message.payload)})
+    assert _read_in_pieces(header + message.payload, size) == message
 
 
 def _read_in_pieces(data: bytes, size: int) -> wire.StreamMessage | None:

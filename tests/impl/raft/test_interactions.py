@@ -25,7 +25,6 @@ from splitbrain.impl.raft import (
     Config,
     Configuration,
     ConfigurationChange,
-    DemoteVoter,
     Effects,
     Entry,
     EntryKind,
@@ -36,6 +35,7 @@ from splitbrain.impl.raft import (
     Server,
     Snapshot,
 )
+from splitbrain.impl.raft.membership import DemoteVoter
 from splitbrain.impl.simulation.raft.disk import Disk
 
 SCRIPTS = sorted((Path(__file__).parent / "interactions").glob("*.txt"))

@@ -12,14 +12,14 @@ from splitbrain.impl.raft import (
     AppendReply,
     Config,
     EntryKind,
-    LeadershipTransferInProgress,
     NotLeader,
     Raft,
     RequestVote,
     Role,
-    TimeoutNow,
     TransferRefused,
 )
+from splitbrain.impl.raft.errors import LeadershipTransferInProgress
+from splitbrain.impl.raft.messages import TimeoutNow
 from tests.support.raft_cores import drain_messages, make_configuration, make_follower, promote_to_leader
 
 CONFIG = Config()

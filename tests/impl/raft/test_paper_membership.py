@@ -16,7 +16,6 @@ from splitbrain.impl.raft import (
     Configuration,
     ConfigurationChange,
     ConfigurationChangeRefused,
-    DemoteVoter,
     Entry,
     EntryKind,
     HardState,
@@ -26,9 +25,8 @@ from splitbrain.impl.raft import (
     Role,
     VoteReply,
     decode_configuration,
-    encode_configuration,
 )
-from splitbrain.impl.raft.membership import apply_change
+from splitbrain.impl.raft.membership import DemoteVoter, apply_change, encode_configuration
 from tests.support.raft_cores import (
     drain_messages,
     make_configuration,

@@ -20,8 +20,8 @@ from splitbrain.impl.raft import (
     RestoredState,
     Snapshot,
     SnapshotReply,
-    encode_configuration,
 )
+from splitbrain.impl.raft.membership import encode_configuration
 from splitbrain.impl.raft.progress import ProgressState
 from tests.support.raft_cores import drain_messages, make_configuration, make_follower, promote_to_leader
 

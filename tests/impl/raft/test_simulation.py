@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+import zlib
 from collections import Counter
 from dataclasses import replace
 from pathlib import Path
@@ -122,15 +123,31 @@ def test_a_healthy_cluster_gets_work_done() -> None:
     assert simulation.reached["reads"] > 200
 
 
+def compute_run_checksum(cluster):
+    """Return a checksum of the run so far."""
+    states = [
+        (server.id, server.life, server.applied_index, server.machine.compute_digest())
+        for server in cluster.servers.values()
+    ]
+    summary = (
+        cluster.now_ns,
+        cluster._serial,
+        cluster.committed_index,
+        sorted(cluster.invariants.leaders.items()),
+        states,
+    )
+    return zlib.crc32(repr((summary, cluster._network.random(), cluster._disks.random())).encode())
+
+
 def test_a_run_is_decided_by_its_seed() -> None:
-    assert simulate(5, mixture(5)).compute_run_checksum() == simulate(5, mixture(5)).compute_run_checksum()
-    assert simulate(5, mixture(5)).compute_run_checksum() != simulate(6, mixture(5)).compute_run_checksum()
+    assert compute_run_checksum(simulate(5, mixture(5))) == compute_run_checksum(simulate(5, mixture(5)))
+    assert compute_run_checksum(simulate(5, mixture(5))) != compute_run_checksum(simulate(6, mixture(5)))
 
 
 def test_a_run_is_the_same_in_another_process_with_another_hash_seed() -> None:
     program = (
-        "from tests.impl.raft.test_simulation import mixture, simulate\n"
-        "print([simulate(seed, mixture(seed)).compute_run_checksum() for seed in range(8)])"
+        "from tests.impl.raft.test_simulation import compute_run_checksum, mixture, simulate\n"
+        "print([compute_run_checksum(simulate(seed, mixture(seed))) for seed in range(8)])"
     )
     told = [
         subprocess.run(

@@ -11,7 +11,8 @@ from typing import cast
 import pytest
 
 from splitbrain.impl.ports import Address, Ports
-from splitbrain.impl.raft import Message, TimeoutNow, decode_message
+from splitbrain.impl.raft import Message, decode_message
+from splitbrain.impl.raft.messages import TimeoutNow
 from splitbrain.impl.real_ports import SystemDisk, SystemNetwork, make_system_ports
 from splitbrain.impl.server import links as links_module
 from splitbrain.impl.server.frames import RAFT, FramedConnection

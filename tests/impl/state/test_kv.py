@@ -18,7 +18,8 @@ from splitbrain.impl.features.kv import (
     ReapTombstones,
     Set,
 )
-from splitbrain.impl.state import AnyCommand, StateMachine, encode_command
+from splitbrain.impl.state import StateMachine, encode_command
+from splitbrain.impl.state.requests import AnyCommand
 from tests.support import states
 
 

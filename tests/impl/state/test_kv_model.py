@@ -24,7 +24,8 @@ from splitbrain.impl.features.kv import (
     Set,
 )
 from splitbrain.impl.features.txn import Operation, Transaction, TransactionResult
-from splitbrain.impl.state import AnyCommand, encode_command
+from splitbrain.impl.state import encode_command
+from splitbrain.impl.state.requests import AnyCommand
 from tests.support import states
 
 KEYS = ["", "a", "a/", "a/b", "a/b/c", "a/c", "ab", "b", "b/", "é"]

@@ -17,14 +17,9 @@ from splitbrain.impl.features.kv import (
     Set,
 )
 from splitbrain.impl.features.txn import Operation, Transaction
-from splitbrain.impl.state import (
-    AnyCommand,
-    GarbledCommand,
-    GarbledSnapshot,
-    IndexOutOfOrder,
-    StateMachine,
-    encode_command,
-)
+from splitbrain.impl.state import GarbledSnapshot, StateMachine, encode_command
+from splitbrain.impl.state.errors import GarbledCommand, IndexOutOfOrder
+from splitbrain.impl.state.requests import AnyCommand
 from tests.support import states
 
 COMMANDS: list[tuple[AnyCommand, str]] = [

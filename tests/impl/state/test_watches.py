@@ -12,7 +12,8 @@ from hypothesis import strategies as st
 
 from splitbrain.impl.features import kv
 from splitbrain.impl.features.kv import PAIRS, Delete, DeleteTree, ReapTombstones, Set
-from splitbrain.impl.state import AnyCommand, StateMachine, Watch, encode_command
+from splitbrain.impl.state import StateMachine, Watch, encode_command
+from splitbrain.impl.state.requests import AnyCommand
 from splitbrain.impl.state.watches import WatchRegistry
 from tests.support import states
 

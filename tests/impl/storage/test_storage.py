@@ -10,7 +10,8 @@ from typing import Any
 import pytest
 
 from splitbrain.impl.raft import Configuration, Entry, HardState, RestoredState, Server, Snapshot
-from splitbrain.impl.storage import CorruptData, DiskFailed, Storage, TornTail
+from splitbrain.impl.storage import CorruptData, DiskFailed, Storage
+from splitbrain.impl.storage.format import TornTail
 
 NewDisk = Callable[..., Any]
 

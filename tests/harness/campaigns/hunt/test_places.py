@@ -12,7 +12,6 @@ from splitbrain.harness.campaigns.hunt.experience import TrialStatistics
 from splitbrain.harness.campaigns.hunt.places import PlaceSearch
 from splitbrain.harness.campaigns.hunt.session import create_hunt_record
 from splitbrain.harness.campaigns.hunt.space import build_trial_space
-from splitbrain.harness.campaigns.hunt.trials import draw_trial
 from splitbrain.harness.cli import main
 from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.faults.plan_text import parse_plan
@@ -22,7 +21,7 @@ from splitbrain.harness.store import FAILED, places
 from splitbrain.harness.store.night import RunRecord, TrialRecord, read_plan
 from splitbrain.harness.systems import Promise
 from splitbrain.harness.systems.proconsul import Proconsul
-from tests.support.hunt_trials import draw_aimed_trial
+from tests.support.hunt_trials import draw_aimed_trial, draw_trial
 from tests.support.night_command import last
 from tests.support.privileges import require_syscall_faults
 

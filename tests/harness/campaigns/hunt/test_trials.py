@@ -16,7 +16,6 @@ from splitbrain.harness.campaigns.hunt.experience import TrialStatistics
 from splitbrain.harness.campaigns.hunt.obstacles import IN_A_ROW_MAX, HuntAborted, StartFailureDetector
 from splitbrain.harness.campaigns.hunt.session import create_hunt_record
 from splitbrain.harness.campaigns.hunt.space import build_trial_space
-from splitbrain.harness.campaigns.hunt.trials import draw_trial
 from splitbrain.harness.campaigns.night.plan import PlanError, build_entry, parse_entry_options
 from splitbrain.harness.options import parse_run_options, resolve, validate
 from splitbrain.harness.store.night import RunRecord, TrialRecord, read_plan
@@ -28,7 +27,7 @@ from splitbrain.nemesis import list_unsurvivable_fault_factories
 from splitbrain.nemesis.named_plans import NAMED_PLANS
 from splitbrain.nemesis.schedule import FaultTiming, schedule_faults
 from splitbrain.workloads.lock import Lock
-from tests.support.hunt_trials import draw_trials, generate_trials
+from tests.support.hunt_trials import draw_trial, draw_trials, generate_trials
 from tests.support.privileges import require_fuse, require_syscall_faults
 
 SIMULATED = ["--world=sim"]
