@@ -62,13 +62,13 @@ class _JsonStructureIndex:
         return lines, np.diff(np.searchsorted(colons, starts), append=len(colons))
 
 
-def check_json_limits(path: Path, data: bytes) -> None:
+def check_json_limits(path: Path, data: bytes, first_line: int = 1) -> None:
     """Raise LimitExceeded if JSON text is nested too deeply or has too long a number."""
     if len(data) > limits.NUMBER.default or data.count(b"[") + data.count(b"{") > limits.NESTING.default:
-        _build_structure_index(path, data)
+        _build_structure_index(path, data, first_line)
 
 
-def _build_structure_index(path: Path, data: bytes) -> _JsonStructureIndex:
+def _build_structure_index(path: Path, data: bytes, first_line: int = 1) -> _JsonStructureIndex:
     """Find the brackets, colons and line feeds that give a JSON text its structure.
 
     Raises LimitExceeded if the text is nested too deeply or has too long a number.
@@ -78,10 +78,10 @@ def _build_structure_index(path: Path, data: bytes) -> _JsonStructureIndex:
     if b"0" * (limits.NUMBER.default + 1) in data.translate(_DIGITS_AS_ZEROS):
         for match in _LONG_NUMBER.finditer(data):
             if match[1]:
-                line = 1 + data.count(b"\n", 0, match.start())
+                line = first_line + data.count(b"\n", 0, match.start())
                 raise limits.LimitExceeded(f"{path}:{line}", limits.NUMBER)
     all_marks, all_depths = [np.empty(0, np.uint8)], [np.empty(0, np.int8)]
-    depth, quoted, line = 0, 0, 1
+    depth, quoted, line = 0, 0, first_line
     for start in range(0, len(data), _CHUNK_BYTES):
         structure = data[start : start + _CHUNK_BYTES].translate(None, _NOT_STRUCTURE).replace(b'""', b"")
         marks = np.frombuffer(structure, np.uint8)

@@ -68,7 +68,7 @@ def test_a_key_outlives_an_outage_so_that_its_loss_can_be_seen() -> None:
     calls = iter(range(3000))
 
     def down_for_long(invoked: Op, values: dict[str, Any]) -> Refused | None:
-        return "connection refused" if 100 <= next(calls) < 2500 else done(invoked, values)
+        return Refused("connection refused") if 100 <= next(calls) < 2500 else done(invoked, values)
 
     keys = [op.key for op in served(down_for_long) if op.type != "invoke"]
     assert {"r0", "r1"} <= set(keys[2500:])
