@@ -68,7 +68,7 @@ while not warmup._get_warm_up_marker_path("register").exists():
     assert process._process.poll() is None
     time.sleep(0.05)
 process.close()
-print(cache.done(), cache.HEARD.kernels)
+print(cache.count_compiled_kernels(), cache.COMPILATION.kernels)
 warmup._get_warm_up_marker_path("search").touch()
 print(CheckerWarmUpProcess(["register"])._process)
 """
