@@ -2,14 +2,15 @@
 
     python -m benchmarks.judgement --sample=1000 --jobs=2     so many broken systems, and their twins
     python -m benchmarks.judgement --outages --sample=1000    so many outages, and their twins (outages.py)
+    python -m benchmarks.judgement --defaults --sample=200    the same without any given time (defaults.py)
     python -m benchmarks.judgement --sample=20 --real         on real processes, in the netns world
     python -m benchmarks.judgement --where bug=exits,hangs    only such cases; `--list` prints their names
     python -m benchmarks.judgement NAME...                    repeats cases, and keeps their runs
     python -m benchmarks.judgement --python=VENV/bin/python   measures the release that is installed there
 
 It prints each wrong result at once, and exits with 1 if a target is missed. `--seed` draws another sample.
-Without `--outages`, a fifth of a sample are pairs of an open failure and a second bug (pairs.py). A virtual
-run costs about a second of processor time, and writes a report only if it is kept.
+Without `--outages` or `--defaults`, a fifth of a sample are pairs of an open failure and a second bug
+(pairs.py). A virtual run costs about a second of processor time, and writes a report only if it is kept.
 
 Rules
 -----
@@ -27,8 +28,8 @@ Rules
 
 The judge's rules were developed with these kinds of bug known, so the benchmark is not blind.
 
-Only the outages have replicas. The benchmark does not cover Python adapters, replays, crash images, clock
-faults or saturated processors.
+Only `--outages` and `--defaults` have replicas. The benchmark does not cover Python adapters, replays, crash
+images, clock faults or saturated processors.
 
 Two kinds of bug can pass with some seeds. One loses a register's writes that no read observes. The other
 fails a fifth of its requests, of which too few fail in a short run. All runs are in virtual time.

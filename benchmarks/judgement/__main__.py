@@ -14,11 +14,12 @@ from pathlib import Path
 from benchmarks import judgement
 from benchmarks.judgement import pairs, score
 from benchmarks.judgement.cases import Case, draw_sample, find_case, list_cases
-from benchmarks.judgement.outages import Outage, draw_outages, find_outage
-from benchmarks.judgement.runs import Result, Settings, run_cases
+from benchmarks.judgement.defaults import DefaultCase, draw_default_cases, find_default_case
+from benchmarks.judgement.outages import draw_outages, find_outage
+from benchmarks.judgement.runs import AnyCase, Result, Settings, run_cases
 
 
-def _parse_arguments() -> tuple[argparse.Namespace, list[Case | Outage]]:
+def _parse_arguments() -> tuple[argparse.Namespace, list[AnyCase]]:
     parser = argparse.ArgumentParser(
         description=judgement.__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
@@ -26,7 +27,9 @@ def _parse_arguments() -> tuple[argparse.Namespace, list[Case | Outage]]:
     parser.add_argument("--sample", type=int, default=1000, help="how many cases (1000); 0 means all")
     parser.add_argument("--skip", type=int, default=0, help="leave out the first so many, for a fresh sample")
     parser.add_argument("--seed", type=int, default=0, help="chooses the sample (0)")
-    parser.add_argument("--outages", action="store_true", help="draw outages instead of the other cases")
+    mode = parser.add_mutually_exclusive_group()
+    mode.add_argument("--outages", action="store_true", help="draw outages instead of the other cases")
+    mode.add_argument("--defaults", action="store_true", help="draw cases that leave all times to splitbrain")
     parser.add_argument(
         "--without-available",
         action="store_true",
@@ -45,34 +48,40 @@ def _parse_arguments() -> tuple[argparse.Namespace, list[Case | Outage]]:
     arguments = parser.parse_args()
     if min(arguments.sample, arguments.skip, arguments.jobs - 1) < 0:
         parser.error("--sample and --skip must not be negative, and --jobs must be at least 1")
+    is_virtual = arguments.outages or arguments.defaults
     if arguments.pairs is None:
-        is_partial = arguments.names or arguments.where or arguments.real or arguments.outages
+        is_partial = arguments.names or arguments.where or arguments.real or is_virtual
         arguments.pairs = 0 if is_partial else arguments.sample // 5
     if not 0 <= arguments.pairs <= arguments.sample:
         parser.error("--pairs must be between 0 and --sample")
     if not os.access(arguments.python, os.X_OK):
         parser.error(f"--python: {arguments.python} is not the path of a program")
     try:
-        named = [find_outage(name) or find_case(name) for name in dict.fromkeys(arguments.names)]
+        named = [
+            find_outage(name) or find_default_case(name) or find_case(name)
+            for name in dict.fromkeys(arguments.names)
+        ]
     except LookupError as error:
         parser.error(str(error))
-    if arguments.real and (arguments.outages or any(isinstance(case, Outage) for case in named)):
-        parser.error("outages run only in virtual time; leave out --real")
+    if arguments.real and (is_virtual or not all(isinstance(case, Case) for case in named)):
+        parser.error("outages and the cases of --defaults run only in virtual time; leave out --real")
     sample = [] if named else _draw(arguments)
     if not (named or sample or arguments.pairs):
         parser.error("--where and --skip leave no case; --list prints the names, which have the values")
     return arguments, named or [one for case in sample for one in (case, case.twin)]
 
 
-def _draw(arguments: argparse.Namespace) -> list[Case | Outage]:
+def _draw(arguments: argparse.Namespace) -> list[AnyCase]:
     wanted = [condition.partition("=")[::2] for condition in arguments.where]
 
-    def is_wanted(case: Case | Outage) -> bool:
+    def is_wanted(case: AnyCase) -> bool:
         return all(case.labels.get(dimension) in values.split(",") for dimension, values in wanted)
 
-    ordered: Iterable[Case | Outage]
+    ordered: Iterable[AnyCase]
     if arguments.outages:
         ordered = filter(is_wanted, draw_outages(arguments.seed))
+    elif arguments.defaults:
+        ordered = filter(is_wanted, draw_default_cases(arguments.seed))
     else:
         ordered = draw_sample([case for case in list_cases() if is_wanted(case)], arguments.seed)
     end = arguments.skip + arguments.sample - arguments.pairs if arguments.sample else None
@@ -80,10 +89,14 @@ def _draw(arguments: argparse.Namespace) -> list[Case | Outage]:
 
 
 def _describe(result: Result) -> str:
+    if isinstance(result.case, DefaultCase):
+        witness = f"server: {'its bug has acted' if result.has_acted else 'no bug has acted'}"
+    else:
+        witness = f"oracle: {result.symptom or 'no symptom'}"
     return (
         f"{result.case.name}: {result.outcome}; right: {result.case.expectation}\n"
         f"  splitbrain: {result.summary}\n"
-        f"  oracle: {result.symptom or 'no symptom'}"
+        f"  {witness}"
     )
 
 

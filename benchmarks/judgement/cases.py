@@ -28,7 +28,7 @@ FORCED_STOP = "got SIGKILL"
 REMARKS = (UNTESTED_DURABILITY, LOSS_IN_STOP, FORCED_STOP)
 """What a user must be told about a pass."""
 
-Expectation = Literal["red", "no pass", "undecided", "pass", "unknown"]
+Expectation = Literal["red", "no pass", "undecided", "pass", "no blame", "unknown"]
 """A broken system that is `undecided`, and a twin that is `unknown`, must get the outcome `unknown`."""
 
 

@@ -44,7 +44,12 @@ def format_system_file(case: Outage, *, knows_available: bool = True) -> str:
     else:
         lines += ['requests_to = ["api"]', f"[service.{VICTIMS[case.layout][0]}]", command, "port = 8080"]
         lines += ["[service.api]", command]
-    return "\n".join([*lines, _APPLICATION if case.workload == "invariant" else STORE.replace("429", "503")])
+    return "\n".join([*lines, format_requests(case.workload)])
+
+
+def format_requests(workload: str) -> str:
+    """Return the tables of a workload's requests, for a server that refuses with the status 503."""
+    return _APPLICATION if workload == "invariant" else STORE.replace("429", "503")
 
 
 def _choose_rate(case: Outage) -> int:

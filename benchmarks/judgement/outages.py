@@ -25,7 +25,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cache
 from random import Random
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 from benchmarks.judgement.cases import Expectation
 from benchmarks.judgement.planted.planted_service import FAILING_SHARES, Design
@@ -36,6 +36,8 @@ LONG_FAULT_SECONDS = 105
 
 _DEFAULT_QUIRK_SECONDS = 40
 _EXCESS_SECONDS = 13
+
+_Case = TypeVar("_Case")
 
 
 class Bug(NamedTuple):
@@ -221,11 +223,11 @@ def draw_outages(seed: int) -> list[Outage]:
         by_schedule: dict[str, list[Outage]] = {}
         for case in random.sample(_list_cases_of(bug), len(_list_cases_of(bug))):
             by_schedule.setdefault(case.schedule, []).append(case)
-        by_bug.append(_interleave([*by_schedule.values()]))
-    return _interleave(by_bug)
+        by_bug.append(interleave([*by_schedule.values()]))
+    return interleave(by_bug)
 
 
-def _interleave(groups: Sequence[Sequence[Outage]]) -> list[Outage]:
+def interleave(groups: Sequence[Sequence[_Case]]) -> list[_Case]:
     return [case for some in itertools.zip_longest(*groups) for case in some if case]
 
 

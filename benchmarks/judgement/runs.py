@@ -13,11 +13,14 @@ from pathlib import Path
 from queue import SimpleQueue
 from typing import Any
 
-from benchmarks.judgement import oracle, outage_files, outage_oracle
+from benchmarks.judgement import default_files, oracle, outage_files, outage_oracle
 from benchmarks.judgement.cases import REMARKS, Case
+from benchmarks.judgement.defaults import DefaultCase
 from benchmarks.judgement.outages import Outage
 from benchmarks.judgement.planted.planted_server import ACTED
 from benchmarks.judgement.system_file import format_system_file, list_options
+
+AnyCase = Case | Outage | DefaultCase
 
 _COMMANDS_PER_PROCESS = 200
 """Each pytest session leaves some memory behind."""
@@ -36,7 +39,7 @@ class Settings:
 
 @dataclass(frozen=True)
 class Result:
-    case: Case | Outage
+    case: AnyCase
     outcome: str | None
     """The run's outcome in `--json`. None if the command gave none."""
     summary: str = ""
@@ -87,7 +90,7 @@ class _Batch:
             self._process = None
 
 
-def run_cases(cases: Sequence[Case | Outage], settings: Settings, jobs: int = 1) -> Iterator[Result]:
+def run_cases(cases: Sequence[AnyCase], settings: Settings, jobs: int = 1) -> Iterator[Result]:
     """Yield the results in the order of the cases."""
     # The repository must not be on the path of another release.
     shutil.copytree(Path(__file__).with_name("planted"), settings.directory, dirs_exist_ok=True)
@@ -95,7 +98,7 @@ def run_cases(cases: Sequence[Case | Outage], settings: Settings, jobs: int = 1)
     for _ in range(jobs):
         idle.put(_Batch(settings))
 
-    def run(case: Case | Outage) -> Result:
+    def run(case: AnyCase) -> Result:
         batch = idle.get()
         try:
             return _run_case(case, settings, batch)
@@ -111,24 +114,27 @@ def run_cases(cases: Sequence[Case | Outage], settings: Settings, jobs: int = 1)
             idle.get().close()
 
 
-def _write_files(case: Case | Outage, file: Path, settings: Settings) -> list[str]:
+def _write_files(case: AnyCase, file: Path, settings: Settings) -> list[str]:
     """Write the system file and any fault plan, and return the options of the test."""
     if isinstance(case, Case):
         file.write_text(format_system_file(case))
         return list_options(case, is_real=settings.is_real)
+    if isinstance(case, DefaultCase):
+        file.write_text(default_files.format_system_file(case))
+        return default_files.list_options(case)
     file.write_text(outage_files.format_system_file(case, knows_available=settings.knows_available))
     plan = settings.directory / case.name / "plan.toml"
     plan.write_text(outage_files.format_plan(case))
     return outage_files.list_options(case, plan)
 
 
-def _find_symptom(case: Case | Outage, history: Path) -> str | None:
+def _find_symptom(case: AnyCase, history: Path) -> str | None:
     if isinstance(case, Case):
         return oracle.find_symptom(case, oracle.read_history(history))
-    return outage_oracle.find_symptom(case, history)
+    return outage_oracle.find_symptom(case, history) if isinstance(case, Outage) else None
 
 
-def _run_case(case: Case | Outage, settings: Settings, batch: _Batch) -> Result:
+def _run_case(case: AnyCase, settings: Settings, batch: _Batch) -> Result:
     file, store = settings.directory / f"{case.name}.toml", settings.directory / case.name
     store.mkdir(exist_ok=True)
     options = _write_files(case, file, settings)

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import combinations
 
 from benchmarks.judgement.cases import LOSS_IN_STOP
+from benchmarks.judgement.defaults import DefaultCase
 from benchmarks.judgement.runs import Result
 
 PASSES = ("valid", "allowed")
@@ -37,6 +38,13 @@ TARGETS = {
 }
 """The largest accepted share of each error. The last two mean that something was not measured."""
 
+DEFAULTS_TARGETS = {
+    error: 0.02 if error == UNKNOWN_TWIN else share
+    for error, share in TARGETS.items()
+    if error != WRONG_REMARKS
+}
+"""The targets of a sample that has only cases of default settings."""
+
 _GROUP_LABELS_MAX = 3
 
 
@@ -47,20 +55,27 @@ def classify(result: Result) -> str | None:
     is_rejected = outcome in REJECTIONS or (outcome == "setup failed" and (case.is_twin or result.has_acted))
     if not (is_rejected or outcome in (*PASSES, "unknown")):
         return NOT_RUN
-    is_misbuilt = result.symptom is not None if case.is_twin else not result.has_acted
-    if is_misbuilt:
+    if _is_misbuilt(result):
         return MISBUILT
     if is_rejected:
         error = BLAMED_TWIN if case.is_twin else {"undecided": UNPROMISED_RED}.get(case.expectation)
     elif outcome in PASSES:
-        error = {"pass": None, "unknown": UNTESTED_PASS}.get(case.expectation, FALSE_PASS)
+        error = {"pass": None, "no blame": None, "unknown": UNTESTED_PASS}.get(case.expectation, FALSE_PASS)
         error = error or (WRONG_REMARKS if _has_wrong_remarks(result) else None)
     else:
         error = {"red": UNDESERVED_UNKNOWN, "pass": UNKNOWN_TWIN}.get(case.expectation)
     return error or (CHANGED_BY_CHECK if result.checked_outcome not in (None, outcome) else None)
 
 
+def _is_misbuilt(result: Result) -> bool:
+    if isinstance(result.case, DefaultCase):  # to provoke the bug is the run's own task
+        return result.case.is_twin and result.has_acted
+    return result.symptom is not None if result.case.is_twin else not result.has_acted
+
+
 def _has_wrong_remarks(result: Result) -> bool:
+    if isinstance(result.case, DefaultCase):
+        return False
     # A register's next write may hide its loss.
     unseen = {LOSS_IN_STOP} if result.outcome == "valid" else set()
     return result.remarks not in (None, result.case.remarks - unseen)
@@ -74,7 +89,7 @@ def list_candidates(error: str, results: Sequence[Result]) -> list[Result]:
         FALSE_PASS: ("red", "no pass", "undecided"),
         UNPROMISED_RED: ("undecided",),
         UNDESERVED_UNKNOWN: ("red",),
-        BLAMED_TWIN: ("pass", "unknown"),
+        BLAMED_TWIN: ("pass", "no blame", "unknown"),
         UNKNOWN_TWIN: ("pass",),
         WRONG_REMARKS: ("pass",),
         UNTESTED_PASS: ("unknown",),
@@ -82,9 +97,13 @@ def list_candidates(error: str, results: Sequence[Result]) -> list[Result]:
     return [result for result in results if expectations is None or result.case.expectation in expectations]
 
 
+def _choose_targets(results: Sequence[Result]) -> Mapping[str, float]:
+    return DEFAULTS_TARGETS if all(isinstance(one.case, DefaultCase) for one in results) else TARGETS
+
+
 def list_missed_targets(results: Sequence[Result]) -> list[str]:
-    counts = Counter(map(classify, results))
-    return [one for one, share in TARGETS.items() if counts[one] > share * len(list_candidates(one, results))]
+    counts, targets = Counter(map(classify, results)), _choose_targets(results)
+    return [one for one, share in targets.items() if counts[one] > share * len(list_candidates(one, results))]
 
 
 def group(error: str, results: Sequence[Result]) -> Iterator[tuple[tuple[str, ...], list[Result], int]]:
@@ -108,19 +127,26 @@ def _list_label_sets(result: Result) -> set[tuple[str, ...]]:
     return {one for size in range(1, _GROUP_LABELS_MAX + 1) for one in combinations(labels, size)}
 
 
+def _describe_unseen_bugs(results: Sequence[Result]) -> str:
+    broken = [result for result in results if not result.case.is_twin]
+    if any(isinstance(result.case, DefaultCase) for result in broken):
+        count, words = sum(not result.has_acted for result in broken), "never provoked"
+    else:
+        count, words = sum(result.symptom is None for result in broken), "without a symptom in the history"
+    return f" ({count} {words})" if count else ""
+
+
 def format_report(results: Sequence[Result], *, are_pairs_right: bool = True) -> Iterator[str]:
     missed = list_missed_targets(results)
-    for error, share in TARGETS.items():
+    for error, share in _choose_targets(results).items():
         if not (candidates := list_candidates(error, results)):
             continue
         count = sum(classify(result) == error for result in results)
         target = f"target: at most {share:.0%}" if share else "target: none"
         yield f"{'MISSED' if error in missed else 'met'}: {count} of {len(candidates)} {error} ({target})"
         for labels, members, total in group(error, results):
-            unseen = sum(not one.case.is_twin and one.symptom is None for one in members)
-            note = f" ({unseen} without a symptom in the history)" if unseen else ""
             example = members[0]
-            yield f"  {len(members):4} of {total:<4} {' '.join(labels)}{note}"
+            yield f"  {len(members):4} of {total:<4} {' '.join(labels)}{_describe_unseen_bugs(members)}"
             yield f"{'':15}{example.case.name}: {example.outcome}: {example.summary[:110]}"
     failed = len(missed) + (not are_pairs_right)
     yield f"{failed} of the targets missed" if failed else "all targets met"
