@@ -81,6 +81,12 @@ class _Cluster(VirtualCluster):
     async def power_off(self, node: str) -> None:
         await self._crash_node(node, is_power_cut=True)
 
+    kill_silently = kill
+
+    def explain_kept_connections(self, node: str) -> str | None:
+        """Report, as the real worlds do, that a power cut has at least dropped the node's connections."""
+        return None
+
     async def has_written_to_disk(self, node: str) -> bool:
         return self._system.has_written_to_disk(node)
 
