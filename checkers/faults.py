@@ -152,7 +152,7 @@ class FaultEffectiveness:
                     for name in shown
                 ),
             )
-        kinds = collect_fault_names(effective)
+        kinds = collect_fault_names(effective) - _list_kinds_that_missed_all_data(done)
         missing = [" or ".join(sorted(asked)) for asked in self._requested if not asked & kinds]
         cut_short = not len(history) or int(history.time[-1]) < self.time_limit * 1e9
         if (moment := _find_unfired_fault_trigger(history, done)) is not None and not cut_short:
@@ -452,6 +452,12 @@ def _abridge(sentences: Sequence[str]) -> Sequence[str]:
     return [*sentences[:_NAMES_MAX], f"So did {more:,} more."] if more > 0 else sentences
 
 
+def _list_kinds_that_missed_all_data(done: Sequence[Fault]) -> set[str]:
+    """Return the kinds that found a store's disk unwritten, and otherwise hit only stateless services."""
+    missed = {one.kind for one in done if one.record.has_acted and not one.record.has_taken_effect}
+    return missed - {one.kind for one in done if one.nodes and not one.record.has_only_unwritten_disks}
+
+
 def _count_dropped(fault: Fault) -> int | None:
     return fault.record.dropped if isinstance(fault.record, PartitionRecord) else None
 
@@ -489,7 +495,7 @@ def _explain_ineffective_faults(done: Sequence[Fault]) -> str:
     if unwritten := sorted({node for record in missed for node in record.unwritten or ()}):
         sentences.append(
             f"Nothing was ever written to the disk of {', '.join(unwritten)}. Keep the system's files in "
-            "`{data}` (in an adapter: `cluster.get_home_directory(node)/data`)."
+            "its working directory, `{data}` (in an adapter: `cluster.get_home_directory(node)/data`)."
         )
     sentences += [
         own.explain_misses([fault.record for fault in done if type(fault.record) is own])

@@ -282,6 +282,8 @@ class Environment:
     """The faults that have started and are not healed."""
     spared: frozenset[str] = frozenset()
     """The nodes that do not claim to survive this fault. It hits them only if the user names them."""
+    data_promise: Promise | None = None
+    """The system's promise, if the workload stores data."""
 
     async def start(self, node: str) -> None:
         """Restart the node on its existing data, unless it runs or an active fault keeps it down.

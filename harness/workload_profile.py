@@ -52,6 +52,8 @@ class WorkloadProfile:
     the file's `[checks]`."""
     stays_in_first_datacenter: bool = False
     """Whether all its data is in the first datacenter. A fault in another one then tests no failover."""
+    stores_data: bool = True
+    """Whether its promise needs the nodes to keep data. A power cut then misses if they have no files."""
 
     def __post_init__(self) -> None:
         for name, names in (("functions", self.functions), ("requests", self.requests)):

@@ -14,6 +14,7 @@ completion records exactly what was done:
 | `stop-pause`        | `None`                        | `{"nodes": [...]}`: resumed                       |
 | `start-power`       | `"leader"`, `"minority"`, ... | `{"target": ..., "nodes": [...]}`: powered off    |
 | `stop-power`        | `None`                        | `{"nodes": [...]}`: restarted                     |
+| `start-silent-kill` | as for `start-kill`           | the same: killed, with their connections open     |
 | `start-readdress`   | as for `start-kill`           | the same, and `"addresses": {"n1": [old, new]}`   |
 | `start-crash-point` | `["all", "written", "vote"]`  | `{"nodes": [...], "step": ..., "record": ..., ...}` |
 | `stop-crash-point`  | `None`                        | `{"nodes": [...], "fell": [...]}`: restarted      |

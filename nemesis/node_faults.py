@@ -8,7 +8,7 @@ from typing import Any
 
 from splitbrain.harness.faults.kinds.base import FaultKind, NodeAction
 from splitbrain.harness.faults.kinds.losses import LOSSES
-from splitbrain.harness.faults.kinds.processes import KILL, POWER
+from splitbrain.harness.faults.kinds.processes import KILL, POWER, SILENT_KILL
 from splitbrain.harness.faults.kinds.readdress import READDRESS
 from splitbrain.harness.faults.kinds.record import KILLED
 from splitbrain.harness.faults.kinds.terminate import TERMINATE
@@ -19,6 +19,7 @@ from splitbrain.harness.worlds.cluster import (
     ClusterWithDiskLosses,
     ClusterWithSilentKills,
 )
+from splitbrain.nemesis.durability import should_have_written
 
 
 async def act_on_each(nodes: Sequence[str], action: Callable[[str], Awaitable[object]]) -> None:
@@ -30,6 +31,15 @@ async def _kill(environment: Environment, nodes: Sequence[str]) -> None:
     await act_on_each(nodes, environment.cluster.kill)
 
 
+async def _kill_silently(environment: Environment, nodes: Sequence[str]) -> dict[str, Any]:
+    cluster = environment.cluster
+    if not isinstance(cluster, ClusterWithSilentKills):
+        raise make_unsupported_error(cluster, *SILENT_KILL.needs)
+    running = [*filter(cluster.is_process_running, nodes)]
+    await act_on_each(nodes, cluster.kill_silently)
+    return _describe_connections(cluster, running)
+
+
 async def _cut_power(environment: Environment, nodes: Sequence[str]) -> dict[str, Any]:
     cluster = environment.cluster
     fields: dict[str, Any] = {}
@@ -38,13 +48,18 @@ async def _cut_power(environment: Environment, nodes: Sequence[str]) -> dict[str
     running = [*filter(cluster.is_process_running, nodes)]
     await act_on_each(nodes, cluster.power_off)
     if isinstance(cluster, ClusterWithSilentKills):
-        if why := next(filter(None, map(cluster.explain_kept_connections, running)), None):
-            fields["unverified"] = f"the peers may have seen the connections close, because {why}"
-        elif running:  # a node that another fault has killed may have closed its connections
-            fields["forgot_connections"] = True
-        if "power" not in cluster.capabilities:
-            fields["kept_disks"] = True
+        fields |= _describe_connections(cluster, running)
+        if unwritten == [*nodes] and any([await should_have_written(environment, node) for node in nodes]):
+            fields["has_missed_data"] = True
     return fields | await collect_losses(cluster, nodes, at_crash_points=False)
+
+
+def _describe_connections(cluster: ClusterWithSilentKills, running: Sequence[str]) -> dict[str, Any]:
+    """Return the fields that say whether the nodes that were `running` have forgotten their connections."""
+    if why := next(filter(None, map(cluster.explain_kept_connections, running)), None):
+        return {"unverified": f"the peers may have seen the connections close, because {why}"}
+    # A node that another fault has killed may have closed its connections.
+    return {"forgot_connections": True} if running else {}
 
 
 async def collect_losses(cluster: Cluster, nodes: Iterable[str], *, at_crash_points: bool) -> dict[str, Any]:
@@ -86,6 +101,7 @@ async def _move_nodes(environment: Environment, nodes: Sequence[str]) -> dict[st
 
 _ACTIONS: Mapping[str, NodeAction] = {
     KILL.name: _kill,
+    SILENT_KILL.name: _kill_silently,
     POWER.name: _cut_power,
     TERMINATE.name: _stop_nodes,
     READDRESS.name: _move_nodes,

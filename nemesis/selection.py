@@ -147,16 +147,11 @@ def build_package(
     in_part: dict[str, str] = {}
     for one in starmap(schedule, faults):
         kind, lacking = one.fault.kind, one.package.capabilities - capabilities
-        partial_needs = get_fault_kind(kind).partial_needs
-        if lacking and partial_needs and partial_needs <= capabilities and not plan.mixture:
-            chosen.append(replace(one, package=replace(one.package, capabilities=partial_needs)))
-            why = describe_missing_capabilities(lacking, forbidden)
-            in_part[f"a part of {kind}"] = f"its nodes forget their connections, but lose no writes: {why}"
-            continue
         if nodes < 2 and lacking & _LINK_CAPABILITIES:
             skipped[kind] = "links need at least 2 nodes (--nodes)"
         elif lacking:
-            skipped[kind] = describe_missing_capabilities(lacking, forbidden)
+            why = describe_missing_capabilities(lacking, forbidden)
+            skipped[kind] = why + _suggest_milder_kind(kind, capabilities)
         else:
             chosen.append(one)
             if others := one.package.wants & forbidden.keys():
@@ -171,6 +166,13 @@ def build_package(
     whole = compose([one.package for one in chosen], name=name, skipped=skipped | in_part, moment=plan.moment)
     rotations = frozenset(one.fault.kind for one in chosen if is_rotation(one.fault))
     return replace(whole, rotations=rotations, untimed=untimed)
+
+
+def _suggest_milder_kind(kind: str, capabilities: frozenset[str]) -> str:
+    milder = get_fault_kind(kind).milder_kind
+    if milder is None or not milder.needs <= capabilities:
+        return ""
+    return f"; {milder.name} works here, but leaves the disks alone"
 
 
 def _list_untimed_targets(plan: FaultPlan, kinds: set[str]) -> dict[str, tuple[str, ...]]:

@@ -36,7 +36,9 @@ class CoordinatesWorkload(Workload):
     rate = 10.0
     sweep_rates = (10.0,)
     profile = WorkloadProfile(
-        functions=("coordinates",), activity="ask for the estimated latency between datacenters"
+        functions=("coordinates",),
+        activity="ask for the estimated latency between datacenters",
+        stores_data=False,
     )
 
     def generator(self, test: Test) -> Source:

@@ -27,7 +27,7 @@ class Echo(Workload):
     """A workload that sends text to the nodes, and checks that they return it unchanged."""
 
     name = "echo"
-    profile = WorkloadProfile(functions=("echo",))
+    profile = WorkloadProfile(functions=("echo",), stores_data=False)
 
     def generator(self, test: Test) -> Source:
         return _generate_requests()

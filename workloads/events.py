@@ -45,6 +45,7 @@ class Events(Workload):
     profile = WorkloadProfile(
         functions=("fire", "events"),
         activity="fire events at their own node, and list those that it has received",
+        stores_data=False,
     )
 
     def generator(self, test: Test) -> Source:

@@ -50,6 +50,7 @@ class FailoverWorkload(Workload):
     profile = WorkloadProfile(
         functions=("register", "deregister", "discover", "nearest"),
         activity="ask for the nearest instance of a service, while one datacenter's instance is removed",
+        stores_data=False,
     )
 
     def generator(self, test: Test) -> Source:

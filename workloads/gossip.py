@@ -37,6 +37,7 @@ class Gossip(Workload):
     profile = WorkloadProfile(
         functions=(MEMBERS, WAN_MEMBERS),
         activity="ask each node for its list of members",
+        stores_data=False,
     )
 
     def generator(self, test: Test) -> Source:

@@ -32,6 +32,7 @@ class UniqueIdsWorkload(Workload):
         activity="ask for unique IDs",
         guarantee="No ID is handed out twice",
         requests=("generate_unique_id",),
+        stores_data=False,
     )
 
     def generator(self, test: Test) -> Source:

@@ -59,6 +59,7 @@ class Services(Workload):
     profile = WorkloadProfile(
         functions=("register", "deregister", "discover"),
         activity="register and deregister service instances, and ask which of them are healthy",
+        stores_data=False,
     )
 
     def generator(self, test: Test) -> Source:

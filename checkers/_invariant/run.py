@@ -304,7 +304,7 @@ class Run:
         last_ns = max(one.invoke.time for one in unlisted)
         for fault in list_injected_faults(self.history):
             restarts = fault.kind_definition.kills or fault.kind_definition.restarts != "never"
-            if not (restarts and fault.record.has_taken_effect):
+            if not (restarts and fault.record.has_acted):
                 continue
             is_on_one_side = last_ns <= fault.end_ns or first_ns >= fault.begin_ns
             since_ns, until_ns = min(first_ns, fault.end_ns), max(last_ns, fault.begin_ns)

@@ -41,6 +41,7 @@ from splitbrain.harness.records import formats
 from splitbrain.harness.store import StoreError, TestRecord, checkouts, run_directory
 from splitbrain.harness.store.errors import make_unwritable_error
 from splitbrain.harness.store.upgrade import reject_newer_format, upgrade
+from splitbrain.harness.store.upgrade.images import fill_working_directories
 from splitbrain.harness.test import Test
 from splitbrain.harness.worlds.disk import journal
 from splitbrain.harness.worlds.disk.rebuild import Damage, RebuiltDisk
@@ -228,6 +229,8 @@ def unpack(file: Path, image: Path) -> Header:
         validation.check_record(header.record, image, file)
         validation.check_history(image)
         header = _fit_to_checkout(image, header, file)
+        with gzip.open(file) as stream:
+            fill_working_directories(image, _read_version(stream, file), header.record)
     except limits.LimitExceeded as error:
         raise StoreError(str(error).replace(f"{image}/", f"{file}: ")) from error
     except (OSError, EOFError, ValueError, zlib.error, journal.BrokenJournal, msgspec.MsgspecError) as error:
@@ -251,7 +254,12 @@ def _decode_header(data: bytes, file: Path) -> Header:
 
 def _read_file(file: Path) -> Iterator[journal.Record]:
     with gzip.open(file) as stream:
-        if (version := re.fullmatch(_MAGIC + rb"(\d+)\n", stream.readline(64))) is None:
-            raise journal.BrokenJournal("its first line has no version")
-        reject_newer_format("crash.image", int(version[1]), file)
+        _read_version(stream, file)
         yield from journal.read_records(stream)
+
+
+def _read_version(stream: gzip.GzipFile, file: Path) -> int:
+    if (version := re.fullmatch(_MAGIC + rb"(\d+)\n", stream.readline(64))) is None:
+        raise journal.BrokenJournal("its first line has no version")
+    reject_newer_format("crash.image", int(version[1]), file)
+    return int(version[1])

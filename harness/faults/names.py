@@ -12,6 +12,7 @@ _OTHER_WORDS = {
     **dict.fromkeys(("restart", "stop"), "terminate"),
     **dict.fromkeys(("cut off", "isolate"), "partition"),
     **dict.fromkeys(("power cut", "reboot"), "power"),
+    "silent crash": "silent-kill",
     "freeze": "pause",
     "new address": "readdress",
     "errors": "request",

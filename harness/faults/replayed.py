@@ -49,7 +49,7 @@ def list_missed_faults(
 def _list_fired_names(fault: Fault, needs_traffic: bool) -> Iterator[str]:
     record = fault.record
     is_idle = needs_traffic and isinstance(record, PartitionRecord) and record.dropped == 0
-    if fault.start is None or is_idle or not record.has_taken_effect:
+    if fault.start is None or is_idle or not record.has_acted:
         return
     order = fault.start.begun.value
     if isinstance(order, str):  # the label of a script's step

@@ -25,6 +25,7 @@ AIMED_KINDS = tuple(name for name, kind in KINDS.items() if kind.targets_interna
 """The faults that seek bugs inside a program. They hit a third-party service only if the user names it."""
 
 _RESTART, _SUDDEN_END, _UNSYNCED_LOSS, _DAMAGE = "restart", "sudden end", "unsynced loss", "damage"
+_SILENCE = "silence"
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,6 +73,7 @@ def list_harms(kind: str, value: Any = None) -> frozenset[str]:
         effects.name: effects.changes_addresses or not only_ends,
         _RESTART: ends,
         _SUDDEN_END: ends and not effects.is_graceful,
+        _SILENCE: effects.is_silent or effects.loses_unsynced,
         _UNSYNCED_LOSS: effects.loses_unsynced,
         _DAMAGE: effects.damages_disk,
     }

@@ -115,7 +115,7 @@ class _HealthyPeriods:
 
 def _iter_fault_spans(history: History) -> Iterator[tuple[int, float]]:
     for fault in list_injected_faults(history):
-        if fault.start is not None and fault.record.has_taken_effect:
+        if fault.start is not None and fault.record.has_acted:
             healed = fault.stop.completed if fault.stop is not None else None
             yield fault.start.begun.time, math.inf if healed is None else healed.time
     for operation in list_nemesis_operations(history):

@@ -112,7 +112,7 @@ class _Faults:
 
     def list_unsurvived(self) -> Iterator[Window]:
         survival = Survival(self._terms.roles.survives)
-        for fault in (one for one in self._faults if one.record.has_taken_effect):
+        for fault in (one for one in self._faults if one.record.has_acted):
             declared = [(name, None) for name in (fault.stop and fault.stop.record.acts_like) or ()]
             effects = [(fault.kind, fault.value), *declared]
             hit = self._list_hit_nodes(fault)
@@ -138,7 +138,7 @@ class _Faults:
         for fault in self._faults:
             covered = {*(exemption.nodes or terms.nodes)} - self._find_unused_nodes(fault)
             hit = [node for node in self._list_hit_nodes(fault) if node in covered]
-            if not (len(terms.nodes) > 1 and hit and fault.record.has_taken_effect and _list_effects(fault)):
+            if not (len(terms.nodes) > 1 and hit and fault.record.has_acted and _list_effects(fault)):
                 continue
             recovered_ns = _get_healed_ns(fault) + terms.failover_seconds * 1e9
             if (until_ns := self._find_step_down_ns(fault, hit, recovered_ns)) is not None:
@@ -167,7 +167,7 @@ class _Faults:
         stalls = (
             (_get_healed_ns(one), _get_earliest_ns(one))
             for one in self._faults
-            if one.record.has_taken_effect and {*nodes} & {*self._list_hit_nodes(one)}
+            if one.record.has_acted and {*nodes} & {*self._list_hit_nodes(one)}
             if not all(kind.affects_only_links for kind in _list_effects(one))
         )
         for end, begin in sorted(stalls, reverse=True):
@@ -180,7 +180,7 @@ class _Faults:
         """Yield each set of covered nodes that the fault may have crashed at the same time."""
         for kind in _list_effects(fault):
             is_vague = kind.name not in KINDS
-            crashes = kind.kills or is_vague or (kind.restarts != "never" and fault.record.has_taken_effect)
+            crashes = kind.kills or is_vague or (kind.restarts != "never" and fault.record.has_acted)
             if not crashes or (exemption.after == "power cut" and not kind.loses_unsynced):
                 continue
             nodes = {*(exemption.nodes or self._terms.nodes)} - self._find_unused_nodes(fault)

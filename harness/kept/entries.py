@@ -26,7 +26,7 @@ from splitbrain.harness.records.standings import Extent, Needs
 from splitbrain.harness.records.system_files import is_system_file
 from splitbrain.harness.store.errors import NewerFormat, StoreError
 from splitbrain.harness.store.run_directory import CRASH_IMAGE
-from splitbrain.harness.store.upgrade import reject_newer_format
+from splitbrain.harness.store.upgrade import reject_newer_format, silent_kills
 from splitbrain.harness.text_files import InvalidToml, UnsupportedEncoding, parse_toml, read_text
 
 SCRIPT = "script.json"
@@ -320,6 +320,8 @@ def _read_route(table: _Table, directory: Path, default_file: str) -> Route:
     if len(Path(name).parts) > 1 or name in ("..", ".", "/"):
         table.fail("file", f"{name!r} is no file of the entry")
     needs = _read_needs(table)
+    if name.endswith(".json"):
+        needs = silent_kills.rename_needs(needs, directory / name)
     return Route(
         tuple(dict.fromkeys(keys + consequences)),
         needs,

@@ -6,7 +6,7 @@ Rules
 -----
 1. A label names what a fault did, and not how it was aimed. A kill at a system call, at a request or in a
    crash image is "kill". A fault that also discards unsynced writes is "power", and is no "kill". Nor is one
-   that changes addresses.
+   that changes addresses, or that closes no connections.
 2. An operator's action has its name.
 3. If the nodes are unlike services, a fault that ends or pauses processes has a label for each service.
 4. A need without an operation or a service matches a label with any.
@@ -24,7 +24,7 @@ from typing import Any
 from splitbrain.harness.faults.kinds import KINDS, FaultKind, FaultRecord, decode_record, get_fault_kind
 from splitbrain.harness.faults.kinds.links import PartitionRecord
 from splitbrain.harness.faults.kinds.operators import ActionRecord
-from splitbrain.harness.faults.kinds.processes import KILL, POWER
+from splitbrain.harness.faults.kinds.processes import KILL, POWER, SILENT_KILL
 from splitbrain.harness.faults.kinds.traps import RequestRecord
 from splitbrain.harness.faults.operations import list_fault_operations
 from splitbrain.harness.faults.plan import PlannedFault
@@ -151,7 +151,9 @@ def name_effect(kind: FaultKind) -> str:
         return next((name for name, known in KINDS.items() if known == kind), kind.name)
     if not _ends_processes(kind) or kind.is_graceful or kind.changes_addresses:
         return kind.name
-    return POWER.name if kind.loses_unsynced else KILL.name
+    if kind.loses_unsynced:
+        return POWER.name
+    return SILENT_KILL.name if kind.is_silent else KILL.name
 
 
 def _ends_processes(kind: FaultKind) -> bool:
@@ -163,7 +165,7 @@ def _has_acted(record: FaultRecord) -> bool:
     if isinstance(record, PartitionRecord) and record.dropped == 0:
         return False
     is_cut_short = isinstance(record, ActionRecord) and bool(record.failed)
-    return record.has_taken_effect or is_cut_short
+    return record.has_acted or is_cut_short
 
 
 def get_earliest_effect_seconds(fault: Fault) -> float:

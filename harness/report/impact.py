@@ -66,7 +66,6 @@ def measure_impact(history: History, results: Results, project: SetupRecord | No
         damage=damage,
         restarted=tuple(sorted({*filter(None, exits)})),
         unsupervised=tuple(sorted({*unsupervised})),
-        has_kept_disks=isinstance(faults[0].record, PowerRecord) and faults[0].record.kept_disks,
     )
 
 
@@ -114,6 +113,8 @@ def _explain_miss(history: History) -> str:
             return "it exchanged no packet with the other services"
         if isinstance(fault.record, RequestRecord):
             return fault.record.untested_reason
+        if isinstance(fault.record, PowerRecord) and fault.record.has_missed_data:
+            return 'it wrote no file in `{data}`; keep its data there, or declare `unless = "crash"`'
     return ""
 
 

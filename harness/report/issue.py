@@ -350,7 +350,7 @@ def _add_configuration(text: Document, run: StoredRun, setup: SetupRecord) -> No
         text.add_paragraph("The commands were not recorded.")
     elif setup.system_file and run.test is not None and run.test.world_traits.is_local:
         text.add_paragraph(
-            "Each node ran in its own directory `./NAME`, with an empty `data`. Its name was a host name.",
+            "Each node ran in its own directory `./NAME/data`, which began empty. Its name was a host name.",
             "In the commands, make `.` the absolute path of the directory with those and the files below.",
         )
     names_by_commands: dict[tuple[str, ...], list[str]] = {}

@@ -135,6 +135,8 @@ def name_fault(span: FaultSpan) -> str:
         event = f"{subject} moved to a new address"
     elif kind.loses_unsynced:
         event = f"{join_nodes(nodes)} lost power"
+    elif kind.is_silent:
+        event = f"{subject} killed silently"
     elif kind.is_graceful:
         event = f"{subject} stopped gracefully"
     else:

@@ -165,7 +165,7 @@ class DependencyTimeline:
             if not one.has_succeeded
         ]
         for fault in list_injected_faults(history):
-            if fault.record.has_taken_effect and fault.start is not None:
+            if fault.record.has_acted and fault.start is not None:
                 ended = fault.stop and fault.stop.completed
                 end = ended.time / 1e9 if ended else math.inf
                 begin = fault.start.begun.time / 1e9 + max(0.0, fault.record.firing_seconds - _FIRING_SECONDS)

@@ -39,6 +39,7 @@ from splitbrain.harness.systems.declared import find_longest_recovery
 from splitbrain.harness.systems.lookups import LeaderLookupRecorder
 from splitbrain.harness.systems.support import client_program
 from splitbrain.harness.test import Environment, InteractiveNemesis, Script, Test
+from splitbrain.harness.workload_profile import get_profile
 from splitbrain.harness.worlds import (
     Cluster,
 )
@@ -140,6 +141,7 @@ class PhaseRunner:
             test.options,
             test.make_random_generator("nemesis"),
             lookups=LeaderLookupRecorder(recorder.now),
+            data_promise=test.promise if get_profile(test.workload).stores_data else None,
         )
         self.injector = FaultInjector(test.nemesis, environment, recorder.now, problems.add_harness_bug)
         if test.script is None:

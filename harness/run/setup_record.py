@@ -166,10 +166,12 @@ def collect_files(
         named = collect_named_files(here, _list_commands(log, description))
         found.update({name: text.encode() for name, text in named.items()})
     written = {**log.files}
-    for node in log.by_node:  # a command may have generated them
-        for path in (homes / node).glob("*"):
+    for node, launches in log.by_node.items():  # a command may have generated them
+        words = " ".join(word for launch in launches for word in (*launch.argv, *launch.env.values()))
+        on_disk = (path for path in (homes / node).glob("data/*") if path.name in words)  # the rest is data
+        for path in (*(homes / node).glob("*"), *on_disk):
             if path.suffix in SETUP_SUFFIXES and not path.is_symlink() and (data := _read_small_file(path)):
-                written.setdefault((node, path.name), data)
+                written.setdefault((node, str(path.relative_to(homes / node))), data)
     owners: dict[str, str] = {}
     for (node, name), data in sorted(written.items()):
         if of_all_nodes or owners.setdefault(name, node) == node:  # the replicas' files differ little

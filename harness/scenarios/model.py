@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 from operator import attrgetter
-from typing import Annotated, Any, Self
+from typing import Annotated, Any, Self, TypeVar
 
 import msgspec
 
@@ -23,8 +23,7 @@ from splitbrain.harness.assembly import (
     new_test_record,
     probe_world_capabilities,
 )
-from splitbrain.harness.faults.kinds import KILL, KINDS, POWER
-from splitbrain.harness.faults.kinds.processes import PowerRecord
+from splitbrain.harness.faults.kinds import KILL, KINDS
 from splitbrain.harness.faults.operations import is_fault_start, parse_fault_name
 from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.faults.replayed import name_fault, require_fault
@@ -41,6 +40,7 @@ from splitbrain.harness.scenarios.recorded_faults import RecordedNemesis, add_wa
 from splitbrain.harness.scenarios.script import Invocation, ScriptedGenerator
 from splitbrain.harness.store import TestRecord
 from splitbrain.harness.store.signatures import LACKS_EVIDENCE_LABEL
+from splitbrain.harness.store.upgrade import silent_kills
 from splitbrain.harness.systems.lookups import LeaderLookup
 from splitbrain.harness.test import Script, Test
 from splitbrain.harness.worlds import World
@@ -78,6 +78,9 @@ class Fault(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=
     def kind(self) -> str:
         """The name of the nemesis package that handles this fault."""
         return parse_fault_name(self.f)
+
+
+_Step = TypeVar("_Step", Fault, ScriptStep)
 
 
 class PacketOrDiskFault(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
@@ -150,6 +153,22 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
     script: FaultScript | None = None
     """The faults to repeat while the workload generates operations at `rate`. It replaces all the lists."""
 
+    def __post_init__(self) -> None:
+        steps: Sequence[Fault | ScriptStep] = self.script.all_steps if self.script else self.faults
+        if silent_kills.are_silent_kills(((step.f, step.value) for step in steps), self.placement):
+            self._rename_power_cuts()
+
+    def _rename_power_cuts(self) -> None:
+        def rename(steps: Sequence[_Step]) -> list[_Step]:
+            return [msgspec.structs.replace(step, f=silent_kills.rename(step.f)) for step in steps]
+
+        script = self.script and msgspec.structs.replace(
+            self.script, steps=rename(self.script.steps), background=rename(self.script.background)
+        )
+        msgspec.structs.force_setattr(self, "script", script)
+        msgspec.structs.force_setattr(self, "faults", rename(self.faults))
+        msgspec.structs.force_setattr(self, "optional", [*map(silent_kills.rename, self.optional)])
+
     @property
     def nemesis(self) -> str:
         """The kinds of fault in the scenario, as a value for `--nemesis`."""
@@ -200,7 +219,7 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
     def build_test_record(self, world: str) -> TestRecord:
         """Return the record for a run of this scenario in `world`. Raises `registry.UnknownName`."""
         spec = self._build_spec(world)
-        record = msgspec.structs.replace(
+        return msgspec.structs.replace(
             new_test_record(spec),
             name=f"{make_file_stem(self.workload)}-scenario",
             adopted=spec.project is not None,
@@ -210,14 +229,6 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
                 else probe_world_capabilities(self.create_world(world), self.nemesis)
             ),
         )
-        if spec.project is None and self._may_lose_writes_in_power_cut():  # so a part of `power` will not do
-            return msgspec.structs.replace(record, besides=sorted({*record.besides} - POWER.partial_needs))
-        return record
-
-    def _may_lose_writes_in_power_cut(self) -> bool:
-        steps: Sequence[Fault | ScriptStep] = self.script.all_steps if self.script else self.faults
-        cuts = (PowerRecord.decode(step.value) for step in steps if step.f == POWER.start_operation_name)
-        return any(not cut.kept_disks for cut in cuts)
 
     def create_world(self, world: str) -> World:
         """Return the real world called `world`, configured for this scenario. Raises

@@ -67,4 +67,4 @@ class Impact(msgspec.Struct, frozen=True, kw_only=True):
     unsupervised: tuple[str, ...] = ()
     """The services that the fault crashed, and that their Compose project would have left down."""
     has_kept_disks: bool = False
-    """Whether a power cut could lose no write, because the world had no faulty disks."""
+    """Whether a power cut had no faulty disks, which releases up to 0.7.0 allowed."""

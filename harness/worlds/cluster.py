@@ -438,10 +438,14 @@ class ClusterWithDiskLosses(Protocol):
 
 @runtime_checkable
 class ClusterWithSilentKills(Protocol):
-    """A cluster whose kernels outlive a power cut, and must be made to forget their connections."""
+    """A cluster whose kernels outlive their nodes, and can be made to forget their connections."""
+
+    async def kill_silently(self, node: str) -> None:
+        """Do what `power_off` does, but leave the node's disk alone."""
+        ...
 
     def explain_kept_connections(self, node: str) -> str | None:
-        """Return why the node's last power cut has left its connections, or None if they are gone."""
+        """Return why the node's connections have outlived its last such end, or None if they are gone."""
         ...
 
 
@@ -601,6 +605,22 @@ class ClusterOfExistingNodes(Protocol):
 
     async def start_again(self, node: str) -> None:
         """Restart the node with its original command, unless it is running. Raises SetupError on failure."""
+        ...
+
+
+@runtime_checkable
+class ClusterWithVisiblePorts(Protocol):
+    """A cluster that can tell a server from a worker."""
+
+    async def count_listening_ports(self, node: str) -> int: ...
+
+
+@runtime_checkable
+class ClusterWithWorkingDirectories(Protocol):
+    """A cluster that can start processes elsewhere than in their nodes' homes."""
+
+    def start_processes_on_disks(self) -> None:
+        """Make `data` the working directory of all later processes and commands, so that faults reach it."""
         ...
 
 

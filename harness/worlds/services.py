@@ -70,7 +70,7 @@ class Supervision:
 class SupervisingCluster(Protocol):
     """A cluster whose processes can have a restart policy.
 
-    No policy restarts a process between `kill`, `stop` or `power_off` and its next start.
+    No policy restarts a process between a fault that ends it, such as `kill`, and its next start.
     """
 
     def supervise(

@@ -1,4 +1,4 @@
-"""`power` and `readdress` in whole runs, and the nodes and machines to which they apply."""
+"""`power`, `silent-kill` and `readdress` in whole runs, and the nodes and machines to which they apply."""
 
 import asyncio
 import json
@@ -6,6 +6,7 @@ import sys
 from random import Random
 from types import SimpleNamespace
 
+import msgspec
 import pytest
 
 from splitbrain import nemesis
@@ -13,7 +14,10 @@ from splitbrain.harness.faults.kinds import KINDS, POWER
 from splitbrain.harness.faults.plan_text import parse_plan
 from splitbrain.harness.faults.survival import Survival
 from splitbrain.harness.generator import Operation
+from splitbrain.harness.kept.entries import read_entry
 from splitbrain.harness.run.audit import FaultVerifier
+from splitbrain.harness.scenarios import files
+from splitbrain.harness.scenarios.fault_script import FaultScript, ScriptStep
 from splitbrain.harness.scenarios.model import Fault, Scenario
 from splitbrain.harness.systems import Options, addresses
 from splitbrain.harness.systems.described.reading import InvalidSystemFile
@@ -28,14 +32,13 @@ from splitbrain.harness.worlds.real.disk_faults import PLUG_CAPABILITIES
 from splitbrain.nemesis.node_faults import find_action
 from splitbrain.nemesis.simple import SimpleNemesis
 from splitbrain.nemesis.targets import spare_nodes
-from tests.support import pushed_jobs
+from tests.support import forgetful_store, pushed_jobs
 from tests.support.commands import SPLITBRAIN, get_only_run, run, run_test
 
 BROKERS = ["broker-1", "broker-2"]
 
 
 def run_jobs(directory, worker, kind):
-    """The broker keeps its file outside `{data}`, so no node writes to its disk."""
     program = f"{sys.executable} -I {pushed_jobs.__file__}"
     services = f'service.broker.command = "{program} broker ."\nservice.worker.command = "{program} {worker}"'
     (directory / "s.toml").write_text(pushed_jobs.TRAFFIC + services)
@@ -44,7 +47,9 @@ def run_jobs(directory, worker, kind):
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize(("worker", "kind"), [("waits", "power"), ("caches", "readdress")])
+@pytest.mark.parametrize(
+    ("worker", "kind"), [("waits", "power"), ("waits", "silent-kill"), ("caches", "readdress")]
+)
 def test_a_stuck_worker_fails_and_is_replayed_and_kept(tmp_path, worker, kind):
     found = get_only_run(run_jobs(tmp_path, worker, kind))
     assert found["outcome"] == "invalid", found["summary"]
@@ -57,7 +62,8 @@ def test_a_stuck_worker_fails_and_is_replayed_and_kept(tmp_path, worker, kind):
 
 @pytest.mark.nightly(keep=1)
 @pytest.mark.parametrize(
-    ("worker", "kind"), [("correct", "readdress"), ("caches", "power"), ("waits", "kill")]
+    ("worker", "kind"),
+    [("correct", "readdress"), ("caches", "power"), ("caches", "silent-kill"), ("waits", "kill")],
 )
 def test_a_worker_passes_the_faults_that_it_is_built_for(tmp_path, worker, kind):
     document = run_jobs(tmp_path, worker, kind)
@@ -75,7 +81,7 @@ def test_proconsul_and_its_client_agent_survive_new_addresses(tmp_path, victims,
     assert get_only_run(document)["outcome"] == "valid", document["text"]
 
 
-@pytest.mark.parametrize("kind", ["power", "kill", "readdress"])
+@pytest.mark.parametrize("kind", ["silent-kill", "kill", "readdress"])
 def test_a_node_that_another_fault_is_restarting_does_not_escape(tmp_path, kind):
     async def start_slowly(cluster, options, node):
         await asyncio.sleep(0.1)
@@ -110,17 +116,41 @@ def test_a_node_that_another_fault_is_restarting_does_not_escape(tmp_path, kind)
 # Without a faulty disk
 
 
-def test_only_a_named_power_cut_runs_without_a_faulty_disk_and_no_mixture_moves_nodes():
-    def build(plan):
-        capabilities, timing = PLUG_CAPABILITIES | {"kill"}, nemesis.FaultTiming(60)
+def test_a_power_cut_without_a_faulty_disk_is_refused_with_the_fault_that_works():
+    def build(plan, capabilities=PLUG_CAPABILITIES | {"kill"}):
+        timing = nemesis.FaultTiming(60)
         return nemesis.build_package(
             plan, capabilities=capabilities, nodes=3, timing=timing, seed=0, forbidden={"power": "no device"}
         )
 
     for plan in ("power", "power[start=1]"):
-        assert build(plan).capabilities == {SILENT_KILL}
-        assert "lose no writes" in build(plan).skipped["a part of power"]
+        with pytest.raises(nemesis.NemesisError, match="no device; silent-kill works here"):
+            build(plan)
+    with pytest.raises(nemesis.NemesisError, match=r"no device$"):
+        build("power", frozenset({"kill"}))
+    assert build("silent-kill").capabilities == {SILENT_KILL}
     assert build("all").kinds == build("swarm").kinds == {"kill"}
+    assert "silent-kill" in build("all").skipped["power"]
+
+
+@pytest.mark.parametrize(
+    ("fields", "placement", "kind"),
+    [
+        ({"kept_disks": True}, {}, "silent-kill"),
+        ({}, {"compose": "c.yaml"}, "silent-kill"),
+        ({}, {}, "power"),
+    ],
+)
+def test_a_kept_power_cut_that_had_no_faulty_disk_is_now_a_silent_kill(tmp_path, fields, placement, kind):
+    steps = [ScriptStep(1.0, "start-power", {"nodes": ["n1"], **fields}), ScriptStep(1.0, "stop-power")]
+    stored = json.loads(files.encode(Scenario(workload="set", nodes=1, time_limit=5.0, world="netns")))
+    stored |= {"script": msgspec.to_builtins(FaultScript("lost-write", steps)), "placement": placement}
+    forgetful_store.write_entry(tmp_path, ["power@db", "pause"])
+    entry = tmp_path / "kept-failures/forgets"
+    (entry / "script.json").write_text(json.dumps(stored))
+    assert read_entry(entry).needs == ((f"{kind}@db", "pause"),)
+    script = msgspec.convert(stored, Scenario).script
+    assert [step.f for step in script.steps] == [f"start-{kind}", f"stop-{kind}"]
 
 
 def test_a_power_cut_that_could_lose_writes_is_not_replayed_without_a_faulty_disk(monkeypatch):
@@ -141,7 +171,7 @@ def test_a_power_cut_without_files_takes_effect_if_it_forgot_connections():
     assert POWER.record_type.decode({**cut, "forgot_connections": True}).has_taken_effect
 
 
-def test_a_power_cut_of_a_killed_node_does_not_claim_its_connections(tmp_path):
+def test_a_silent_kill_of_a_killed_node_does_not_claim_its_connections(tmp_path):
     async def main():
         world = netns.Netns()
         world.needed = PLUG_CAPABILITIES
@@ -149,7 +179,7 @@ def test_a_power_cut_of_a_killed_node_does_not_claim_its_connections(tmp_path):
         try:
             await cluster.start("n1", ["sleep", "600"], {})
             await cluster.kill("n1")
-            return await find_action(POWER)(SimpleNamespace(cluster=cluster), ["n1"])
+            return await find_action(KINDS["silent-kill"])(SimpleNamespace(cluster=cluster), ["n1"])
         finally:
             await cluster.close()
 

@@ -38,7 +38,7 @@ from splitbrain.harness.campaigns.hunt.columns import (
 from splitbrain.harness.campaigns.hunt.draw import force_plan, has_unsupported_power_cuts
 from splitbrain.harness.campaigns.hunt.space import TrialSpace, fill_in_options
 from splitbrain.harness.campaigns.night.plan import PlanError, Trial, build_entry, build_trial
-from splitbrain.harness.faults.kinds import KILL, get_fault_kind
+from splitbrain.harness.faults.kinds import KILL, KINDS, FaultKind, get_fault_kind
 from splitbrain.harness.faults.plan import FaultOption, FaultPlan, Links, NemesisError, PlannedFault, Trigger
 from splitbrain.harness.options import WrongOption, resolve
 from splitbrain.harness.records.options import map_services
@@ -163,7 +163,14 @@ class CellBuilder:
         if column.restarts_callers or column.needs_requests:
             return bool(row.callers) or (may_be_called and not row.is_front)
         kind = get_fault_kind(column.kind)
+        if any(one.milder_kind is kind and not self._must_use_milder(one) for one in KINDS.values()):
+            return False
         return len(self._hosts) > 1 or not (kind.cuts or kind.changes_addresses)
+
+    def _must_use_milder(self, kind: FaultKind) -> bool:
+        """Return whether the world has only the kind's `milder_kind`, which otherwise adds nothing."""
+        capabilities, milder = self._space.capabilities, kind.milder_kind
+        return milder is not None and milder.needs <= capabilities and not kind.needs <= capabilities
 
     def explain_exclusion(self, row: Row, column: Column) -> str:
         """Return why the system's declarations or the user's timing rule the cell out, or ""."""

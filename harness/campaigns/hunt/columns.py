@@ -54,6 +54,7 @@ COLUMNS = (
     FREEZE,
     CUT_OFF,
     Column("power cut", "its machine reboots, without closing its connections", "power", seconds=5, turn=3),
+    Column("silent crash", "killed without closing its connections", "silent-kill", seconds=5, turn=3),
     Column("new address", "it vanishes, and returns at another IP address", "readdress", seconds=10, turn=4),
     Column(
         "errors",

@@ -39,7 +39,6 @@ _MEANINGS: Mapping[Status, str] = {
     "no verdict": "the run proves neither a pass nor a failure",
 }
 _UNSUPERVISED = "Compose would not restart it"
-_KEPT_DISKS = "lost writes not tested"
 _DAMAGE_MAX = 2
 
 
@@ -128,8 +127,6 @@ class ChecklistTable:
             yield FAILOVER_PREFIX.strip(), "replicas in turn, each until a takeover; the worst turn is shown"
         if any(impact.unsupervised for impact in impacts):
             yield _UNSUPERVISED, "only the test did; add `restart: unless-stopped`"
-        if any(impact.has_kept_disks for impact in impacts):
-            yield _KEPT_DISKS, "the disks kept all unsynced data, as on Compose or without /dev/fuse"
         if is_brief:
             return
         disruptions = [found for impact in impacts for found in (impact.during, impact.after) if found]
@@ -195,6 +192,8 @@ def _describe_run(run: RunRecord, judged: CellStatus) -> tuple[Status, str]:
     impact = trial.impact or Impact()
     if judged == "missed":
         return "not tested", impact.miss or describe_run_without_verdict(run) or "the fault hit nothing"
+    if judged == "passed" and impact.has_kept_disks:
+        return "not tested", "the world had no faulty disks"
     if judged == "no verdict" and not impact.has_returned and SATURATION.code in trial.problems:
         return judged, f"{describe_service(impact)}, but the processors were saturated; run it again alone"
     if judged == "no verdict":
@@ -218,6 +217,4 @@ def _describe_run(run: RunRecord, judged: CellStatus) -> tuple[Status, str]:
         parts += [f"the work for “{check}” was late" for check in trial.late_checks]
     if impact.unsupervised:
         parts.append(_UNSUPERVISED)
-    if impact.has_kept_disks:
-        parts.append(_KEPT_DISKS)
     return status, "; ".join(dict.fromkeys(parts))

@@ -102,7 +102,7 @@ def extract_fault_script_steps(history: History, moment: str = "") -> list[Recor
     unsprung = {
         fault.start
         for fault in list_injected_faults(history)
-        if not (fault.kind_definition.operator_action or fault.record.has_taken_effect)
+        if not (fault.kind_definition.operator_action or fault.record.has_acted)
     }
     watches = _find_watches(history)
     recorded: list[RecordedStep] = []

@@ -129,14 +129,17 @@ class FaultKind:
     a fault plan has chosen. Only such a kind accepts `between`, `from` and `to`."""
     changes_addresses: bool = False
     """Its nodes return at other addresses, so it spares those that must keep theirs."""
-    partial_needs: frozenset[str] = frozenset()
-    """The capabilities that are enough for a part of its effect. Only a plan that names it uses that part."""
     follows_run: bool = False
     """No nemesis injects it. Its effect is rebuilt after the run, from the recorded writes."""
     hits_requests: bool = False
     """It hits single requests between nodes."""
     targets_internals: bool = False
     """It seeks bugs inside a program, so it hits a third-party service only if the user names that."""
+
+    is_silent: bool = False
+    """Its nodes die without closing their connections."""
+    milder_kind: FaultKind | None = None
+    """A kind with a part of its effect, for the worlds that cannot inject this one."""
 
     def __post_init__(self) -> None:
         if isinstance(self.needs, str):
@@ -158,7 +161,7 @@ class FaultKind:
 
         A graceful stop is no such fault: it gives a process the time to save everything.
         """
-        may_lose = self.loses_unsynced and not record.has_spared_disks
+        may_lose = self.loses_unsynced and not record.has_only_unwritten_disks
         return self.kills and not (may_lose or self.is_graceful or self.damages_disk or self.replaces_nodes)
 
     def describe(self, record: FaultRecord, effect: str) -> str:

@@ -16,7 +16,7 @@ from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
 from splitbrain.harness.faults.kinds.limits import DESCRIPTORS, MEMORY, PROCESSOR
 from splitbrain.harness.faults.kinds.links import NETWORK, PARTITION, NetworkRecord
 from splitbrain.harness.faults.kinds.operators import MAINTENANCE, MEMBERSHIP, UPGRADE
-from splitbrain.harness.faults.kinds.processes import KILL, PAUSE, POWER
+from splitbrain.harness.faults.kinds.processes import KILL, PAUSE, POWER, SILENT_KILL
 from splitbrain.harness.faults.kinds.readdress import READDRESS
 from splitbrain.harness.faults.kinds.record import FaultRecord, list_fields
 from splitbrain.harness.faults.kinds.terminate import TERMINATE
@@ -36,7 +36,7 @@ KINDS: Mapping[str, FaultKind] = {
         for kind in (
             *(PARTITION, NETWORK, CLOCK, DISK, POWER, CRASH_POINT, KILL, PAUSE),
             *(PROCESSOR, MEMORY, DESCRIPTORS, MEMBERSHIP, MAINTENANCE, UPGRADE, SYSCALL, SYSCALL_ERROR),
-            *(GOROUTINE, REQUEST, TERMINATE, READDRESS),
+            *(GOROUTINE, REQUEST, TERMINATE, READDRESS, SILENT_KILL),
         )
     },
     CRASH_IMAGES.name: CRASH_IMAGES,

@@ -1,8 +1,10 @@
-"""The kinds `kill`, `power` and `pause`."""
+"""The kinds `kill`, `silent-kill`, `power` and `pause`."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import replace
+from typing import Self
 
 import msgspec
 
@@ -22,31 +24,67 @@ class KillRecord(FaultRecord, frozen=True, kw_only=True):
         return f"{narration.name_passive(nodes)} killed (SIGKILL), and {narration.describe_restart(nodes)}"
 
 
-class PowerRecord(FaultRecord, frozen=True, kw_only=True):
-    OBSERVED = FaultRecord.OBSERVED | {LOSSES, "forgot_connections"}
+class SilentKillRecord(FaultRecord, frozen=True, kw_only=True):
+    OBSERVED = FaultRecord.OBSERVED | {"forgot_connections"}
+
+    forgot_connections: bool = False
+    """Whether real nodes lost their connections without closing them."""
+
+    def explain(self, begin: float) -> str:
+        return self._explain_connections("silent kill")
+
+    def _explain_connections(self, noun: str) -> str:
+        if not self.forgot_connections:
+            return ""
+        return (
+            f"The {noun} closed no connection of {format_nodes(self.hit_nodes)}. A peer that only waits "
+            "for data never learns that its connection is gone."
+        )
+
+    def narrate(self, narration: Narration) -> str | None:
+        if not (nodes := self.nodes):
+            return None
+        return (
+            f"{narration.name_passive(nodes)} killed without closing any connection, and "
+            f"{narration.describe_restart(nodes)}"
+        )
+
+    def describe_step(self) -> str:
+        return f"kill {', '.join(self.aimed_nodes) or 'no node'} silently"
+
+
+class PowerRecord(SilentKillRecord, frozen=True, kw_only=True):
+    OBSERVED = SilentKillRecord.OBSERVED | {LOSSES, "has_missed_data"}
 
     losses: dict[str, DiskLoss] = msgspec.field(default_factory=dict)
     """What the cut discarded on each node, if the world could tell."""
-    forgot_connections: bool = False
-    """Whether real nodes lost their connections without closing them."""
+    has_missed_data: bool = False
+    """Whether its nodes promise to keep data, although none of them had written to its disk."""
     kept_disks: bool = False
-    """Whether the world had no faulty disks, so that no write could be lost."""
+    """Whether it was only a silent kill. Releases up to 0.7.0 called that a power cut too."""
 
     @property
     def has_taken_effect(self) -> bool:
-        return bool(self.nodes) if self.forgot_connections else super().has_taken_effect
+        return self.has_acted and not self.has_missed_data
 
     @property
-    def has_spared_disks(self) -> bool:
-        return self.kept_disks or super().has_spared_disks
+    def has_acted(self) -> bool:
+        if self.forgot_connections or self.has_missed_data:
+            return bool(self.nodes)
+        return super().has_taken_effect
 
-    def explain(self, begin: float) -> str:
-        if not self.forgot_connections or any(loss.describe() for loss in self.losses.values()):
+    @classmethod
+    def explain_misses(cls, records: Sequence[Self]) -> str:
+        if not any(record.has_missed_data for record in records):
             return ""
         return (
-            f"The power cut closed no connection of {format_nodes(self.hit_nodes)}. A peer that only waits "
-            "for data never learns that its connection is gone."
+            'If it keeps its data only in memory, declare that with `unless = "crash"`. To test only its '
+            f"connections, use --nemesis={SILENT_KILL.name}."
         )
+
+    def explain(self, begin: float) -> str:
+        has_lost_writes = any(loss.describe() for loss in self.losses.values())
+        return "" if has_lost_writes else self._explain_connections("power cut")
 
     def narrate(self, narration: Narration) -> str | None:
         if not self.nodes:
@@ -105,6 +143,10 @@ class PauseRecord(FaultRecord, frozen=True, kw_only=True):
         )
 
 
+def _choose_power_cut(record: PowerRecord) -> FaultKind:
+    return _POWER_WITHOUT_DISKS if record.kept_disks else POWER
+
+
 def _choose_pause(record: PauseRecord) -> FaultKind:
     return HELD_PAUSE if record.held else PAUSE
 
@@ -118,17 +160,32 @@ KILL = FaultKind(
     record_type=KillRecord,
     colour="#7f4fbf",
 )
+SILENT_KILL = replace(
+    KILL,
+    name="silent-kill",
+    is_silent=True,
+    depends_on_host=True,
+    needs=frozenset({"silent kill"}),
+    drawn="on request",
+    record_type=SilentKillRecord,
+    noun="silent kill",
+    colour="#5e3c99",
+    stop_text="restart the killed nodes",
+)
 POWER = replace(
     KILL,
     name="power",
+    is_silent=True,
     loses_unsynced=True,
     depends_on_host=True,
     needs=frozenset({"power"}),
-    partial_needs=frozenset({"silent kill"}),
+    milder_kind=SILENT_KILL,
     record_type=PowerRecord,
+    choose_variant=_choose_power_cut,
     noun="power cut",
     colour="#8c510a",
 )
+_POWER_WITHOUT_DISKS = replace(POWER, loses_unsynced=False)
 PAUSE = FaultKind(
     "pause",
     pauses=True,

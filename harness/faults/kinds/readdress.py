@@ -42,6 +42,7 @@ READDRESS = FaultKind(
     kills=True,
     stop_starts="all",
     changes_addresses=True,
+    is_silent=True,
     victims_known=False,  # a node that runs again is unreachable until its peers learn its address
     needs=frozenset({"new address"}),
     drawn="on request",

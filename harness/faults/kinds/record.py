@@ -135,20 +135,20 @@ class FaultRecord(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def has_taken_effect(self) -> bool:
-        """Whether the fault affected anything. One whose victims are unknown may have."""
+        """Whether the fault has tested the system. One whose victims are unknown may have."""
         if self.has_only_unwritten_disks:
             return False
         places = [one for one in (self.cut, self.links, self.nodes) if one is not None]
         return not places or any(places)
 
     @property
-    def has_only_unwritten_disks(self) -> bool:
-        return self.unwritten is not None and {*(self.nodes or ())} <= {*self.unwritten}
+    def has_acted(self) -> bool:
+        """Whether the fault can have caused a failure. It may still have missed what it is meant to test."""
+        return self.has_taken_effect
 
     @property
-    def has_spared_disks(self) -> bool:
-        """Whether it could not drop a disk write, although its kind can."""
-        return self.has_only_unwritten_disks
+    def has_only_unwritten_disks(self) -> bool:
+        return self.unwritten is not None and {*(self.nodes or ())} <= {*self.unwritten}
 
     @property
     def aimed_nodes(self) -> Nodes:

@@ -7,6 +7,7 @@ Rules
    become ready soon, it probably waits for a quorum, and the others start at once.
 3. No order prevents a race that begins when the quorum forms. So a replica without a restart policy gets a
    few more starts while its peers are starting. `harness.run.exits` reports each as a note.
+4. Commands run in `{data}`, so that disk faults reach the files that a program keeps by relative paths.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from splitbrain.harness.systems.described.replica import START_SECONDS, Replica
 from splitbrain.harness.systems.described.service import Service
 from splitbrain.harness.systems.waiting import warn_in_setup
 from splitbrain.harness.worlds import Cluster, SetupError
-from splitbrain.harness.worlds.cluster import ClusterWithShortHomes
+from splitbrain.harness.worlds.cluster import ClusterWithShortHomes, ClusterWithWorkingDirectories
 from splitbrain.harness.worlds.services import (
     ClusterWithStopSignals,
     RestartPolicy,
@@ -64,6 +65,8 @@ class Launcher:
         self._options = options
         self._here = here
         self._short_homes = cluster if isinstance(cluster, ClusterWithShortHomes) else None
+        if isinstance(cluster, ClusterWithWorkingDirectories) and not options.adopted:
+            cluster.start_processes_on_disks()
         self._ready: set[str] = set()
         self.replicas: dict[str, Replica] = {}
         listening = options.client_nodes if description.via is None else ()

@@ -18,6 +18,7 @@ from splitbrain.harness.systems.maelstrom.hub import RelayHub
 from splitbrain.harness.systems.maelstrom.services import DefiniteErrorCode
 from splitbrain.harness.systems.maelstrom.settings import Settings
 from splitbrain.harness.worlds import Cluster, SetupError
+from splitbrain.harness.worlds.cluster import ClusterWithWorkingDirectories
 
 SOURCE = "https://github.com/jepsen-io/maelstrom/blob/main/doc/workloads.md"
 INIT_SECONDS = 15.0
@@ -77,6 +78,8 @@ class Maelstrom(System):
         return f"--agent: {program} is not on the PATH: say ./{program}"
 
     async def install(self, cluster: Cluster, options: Options, node: str) -> None:
+        if isinstance(cluster, ClusterWithWorkingDirectories):
+            cluster.start_processes_on_disks()
         await cluster.write(node, "relay.py", inspect.getsource(relay).encode())
 
     async def start(self, cluster: Cluster, options: Options, node: str) -> None:

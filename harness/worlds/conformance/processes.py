@@ -23,6 +23,7 @@ from splitbrain.harness.worlds import (
 from splitbrain.harness.worlds.cluster import (
     CallWatchingCluster,
     ClusterWithChangingAddresses,
+    ClusterWithSilentKills,
     GoroutineHoldingCluster,
 )
 from splitbrain.harness.worlds.conformance import suite
@@ -219,6 +220,7 @@ async def a_cluster_rejects_unsupported_faults(probes: ProbeClient) -> None:
         "pause": lambda: cluster.pause("n1"),
         "cut": lambda: cluster.cut([("n1", "n2")]),
         "power": lambda: cluster.power_off("n1"),
+        "silent kill": lambda: _kill_silently(cluster),
         "crash point": lambda: cluster.set_crash_point("n1", "written", "vote"),
         "flush trap": lambda: cluster.set_crash_point("n1", "written", "any"),
         "loss": lambda: cluster.shape({("n1", "n2"): Shape(lost=0.5)}),
@@ -253,10 +255,9 @@ async def a_cluster_rejects_unsupported_faults(probes: ProbeClient) -> None:
         "new address": lambda: _move_to_new_address(cluster),
     }
     # A world may stop nodes without declaring it. A journal is asked for before the cluster opens.
-    # A silent kill is a part of a power cut, and has no method of its own.
-    assert attempts.keys() == CAPABILITIES.keys() - {"stop", "disk journal", "silent kill"}
+    assert attempts.keys() == CAPABILITIES.keys() - {"stop", "disk journal"}
     if "silent kill" in cluster.capabilities:
-        del attempts["power"]
+        assert isinstance(cluster, ClusterWithSilentKills)
     if "new address" in cluster.capabilities:
         assert isinstance(cluster, ClusterWithChangingAddresses)
     for capability in attempts.keys() - cluster.capabilities:
@@ -267,6 +268,12 @@ async def _arm_request_fault(cluster: Cluster) -> None:
     if not isinstance(cluster, CallWatchingCluster):
         raise make_unsupported_error(cluster, "request faults")
     await cluster.arm_request_fault("reset", [("n1", "n2")], "*")
+
+
+async def _kill_silently(cluster: Cluster) -> None:
+    if not isinstance(cluster, ClusterWithSilentKills):
+        raise make_unsupported_error(cluster, "silent kill")
+    await cluster.kill_silently("n1")
 
 
 async def _move_to_new_address(cluster: Cluster) -> None:

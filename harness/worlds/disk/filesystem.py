@@ -67,6 +67,7 @@ class FileSystem:
         self.refused = RefusedCalls()
         self.sync_ranges = SyncRanges()
         self.mapped_writes = 0
+        self._has_lost_power = False
         self._descriptors = DescriptorCache()
         self._hidden_names = itertools.count(1)
         self._names = DirectoryJournal()
@@ -133,10 +134,12 @@ class FileSystem:
         horizon = self._names.choose_horizon(
             (file.content for file in self._files.values()), random, may_keep_some
         )
+        is_first_cut, self._has_lost_power = not self._has_lost_power, True
         for file in self._files.values():
             if file.content and file.names:
+                keeps_some = may_keep_some and not (is_first_cut and file.content.is_neglected())
                 with self._open_backing_file(file) as handle:
-                    lost = file.content.lose_unsynced_changes(handle, random, may_keep_some, horizon)
+                    lost = file.content.lose_unsynced_changes(handle, random, keeps_some, horizon)
                 contents.append((file, file.get_visible_path(), lost))
         tally.cuts += 1
         tally.undone += self._names.lose_unsynced_changes(random, may_keep_some, horizon)

@@ -4,7 +4,8 @@ Rules
 -----
 1. Each change is applied at once, so readers see it. An undo record is kept until the change is durable.
 2. `writeback` chooses what survives a power cut, among the states that ext4 or XFS can have.
-3. Half of all power cuts lose all that they can, because that finds the most bugs.
+3. Half of all power cuts lose all that they can, because that finds the most bugs. So does a disk's first cut
+   of a file that has stayed unsynced for a second, so that a program which never syncs cannot pass by luck.
 4. After `WRITTEN_BACK_SECONDS`, a change is durable without a sync, because the kernel has written it back.
 5. A failed fsync drops the writes that it should have persisted: they stay readable, but no later fsync
    persists them. (Rebello et al., Can Applications Recover from fsync Failures?, USENIX ATC 2020.)
@@ -34,6 +35,7 @@ from splitbrain.harness.worlds.disk.writeback import (
 )
 from splitbrain.harness.worlds.losses import Change
 
+_NEGLECTED_SECONDS = 1.0
 WRITTEN_BACK_SECONDS = 30.0
 """The default of Linux's vm.dirty_expire_centisecs, in seconds."""
 
@@ -186,6 +188,10 @@ class UnsyncedWrites:
 
     def __bool__(self) -> bool:
         return bool(self._changes or self._dropped)
+
+    def is_neglected(self) -> bool:
+        """Return whether a change has been waiting for a sync for longer than any flush takes."""
+        return any(self._now() - change.at > _NEGLECTED_SECONDS for change in self.list_changes()[:1])
 
     def lose_unsynced_changes(
         self, descriptor: int, random: Random, may_keep_some: bool = True, horizon: Horizon | None = None

@@ -213,7 +213,7 @@ class Docker:
             missing.append(
                 (
                     CLOCK_CAPABILITIES | DISK_CAPABILITIES | CORRUPTION_CAPABILITIES,
-                    f"{whose} their clocks and disks",
+                    f"{whose} their clocks and disks: start the program from a system file's `command`",
                 )
             )
             missing.append(

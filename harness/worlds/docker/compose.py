@@ -335,7 +335,7 @@ class ComposeCluster(AdoptedCluster):
     def _is_restarted_by_engine(self, node: str) -> bool:
         return node in self._left_to_engine
 
-    # --- Power cuts and new addresses
+    # --- Silent kills and new addresses
 
     async def _vanish(self, node: str, steps: Sequence[str] = ()) -> None:
         """Disconnect the container, and kill it. Its connections end with its network namespace."""

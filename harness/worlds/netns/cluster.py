@@ -531,9 +531,6 @@ class NetnsCluster(GoroutineHolds, CallWatching):
         )
         return used_ns, is_busy
 
-    async def count_listening_ports(self, node: str) -> int:
-        return int(await self._hosts[node].send_request_for_result({"op": "listeners"}))
-
     async def read(self, node: str, name: str) -> bytes:
         return self._resolve_name(node, name).read_bytes()
 
@@ -561,7 +558,8 @@ class NetnsCluster(GoroutineHolds, CallWatching):
         """Make a path such as ./etcd absolute, if it is in the user's directory and not in the node's."""
         if not argv or "/" not in (program := os.fspath(argv[0])):
             return argv
-        is_users = os.path.isfile(program) and not os.path.lexists(self._get_home_path(node) / program)
+        own = self._get_home_path(node) / (self._hosts[node].working_directory or "") / program
+        is_users = os.path.isfile(program) and not os.path.lexists(own)
         return [os.path.abspath(program), *argv[1:]] if is_users else argv
 
     def _report_private_paths(self, texts: Sequence[str]) -> None:

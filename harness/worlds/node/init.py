@@ -14,7 +14,8 @@ Rules
 Each message is one JSON object in one SEQPACKET datagram:
 
     {"op": "spawn", "id": 7, "argv": [...], "env": {...}, "user": name or null,
-     "alone": whether to kill all other processes first, "watch": the calls to watch, such as ["sync"]}
+     "alone": whether to kill all other processes first, "watch": the calls to watch, such as ["sync"],
+     "directory": its working directory within the home, or null}
                                       + two file descriptors, its stdout and stderr
     {"op": "terminate", "id": 7}      SIGTERM to that process, or the signal that "signal" names
     {"op": "kill", "id": 7}           SIGKILL to that process and its process group
@@ -97,8 +98,8 @@ IGNORED_BY_PYTHON = (LinuxSignal.SIGPIPE, LinuxSignal.SIGXFSZ)
 Spawn = Callable[[list[str], dict[str, str], list[int]], int]
 """A function that starts a program, given argv, environment and [stdout, stderr], and returns its pid."""
 
-SpawnAs = Callable[[str, list[str], dict[str, str], list[int]], int]
-"""A `Spawn` that takes the name of the user to run as, as its first argument."""
+SpawnAs = Callable[[str, str | None, list[str], dict[str, str], list[int]], int]
+"""A `Spawn` whose first arguments are the name of the user to run as, and the working directory."""
 
 
 class FaultHandler(Protocol):
@@ -354,11 +355,13 @@ class _InitProcess:
             self._kill_all_processes()
         if self._fast_clock is not None:  # not sooner: the probe for a higher speed must fork untraced
             self._fast_clock.enable_tracing_on_fork()
-        watch = request.get("watch")
+        watch, directory = request.get("watch"), request.get("directory")
         followed = self._clock is not None and self._clock.must_trace_new_children
-        spawn: Spawn = fork_and_exec if followed or self._disk or watch else _spawn
+        spawn: Spawn = _spawn
         if request["user"] is not None:
-            spawn = partial(self._spawn_as, request["user"])
+            spawn = partial(self._spawn_as, request["user"], directory)
+        elif followed or self._disk or watch or directory:
+            spawn = partial(fork_and_exec, cwd=directory)
         with self._watch_children(request):
             made = spawn(request["argv"], request["env"], fds)
         self._ids[made] = request["id"]
@@ -374,10 +377,13 @@ class _InitProcess:
             return self._get_or_start_syscall_supervisor([]).watch_disk_calls_in_children()
         from splitbrain.harness.worlds.node import descriptors  # imported late: few nodes need it
 
+        program = request["argv"][0]
+        if "/" in program:
+            program = os.path.join(request.get("directory") or "", program)
         return self._get_or_start_syscall_supervisor(request["watch"]).install_filter_in_children(
             use_high_descriptors=self._disk is None
             and request["user"] is None
-            and descriptors.is_go_program(request["argv"][0], request["env"].get("PATH"))
+            and descriptors.is_go_program(program, request["env"].get("PATH"))
         )
 
     def _suspend_opens(self) -> AbstractContextManager[None]:
@@ -623,7 +629,9 @@ def _do_nothing() -> None:
     """
 
 
-def _spawn_in_user_namespace(user: str, argv: list[str], env: dict[str, str], fds: list[int]) -> int:
+def _spawn_in_user_namespace(
+    user: str, directory: str | None, argv: list[str], env: dict[str, str], fds: list[int]
+) -> int:
     """Start a program as `user` without needing privileges, and return its pid.
 
     The program runs in a new user namespace, in which the init process's uid appears as `user`. It is
@@ -646,10 +654,14 @@ def _spawn_in_user_namespace(user: str, argv: list[str], env: dict[str, str], fd
         ):
             Path("/proc/self", name).write_text(content)
 
-    return fork_and_exec(argv, {**env, **_make_user_environment(ids)}, fds, preexec_fn=switch_user)
+    return fork_and_exec(
+        argv, {**env, **_make_user_environment(ids)}, fds, cwd=directory, preexec_fn=switch_user
+    )
 
 
-def chown_home_and_spawn_as_user(user: str, argv: list[str], env: dict[str, str], fds: list[int]) -> int:
+def chown_home_and_spawn_as_user(
+    user: str, directory: str | None, argv: list[str], env: dict[str, str], fds: list[int]
+) -> int:
     """Start a program as `user`, after giving the node's files to that user. Requires real root."""
     import pwd
 
@@ -659,10 +671,10 @@ def chown_home_and_spawn_as_user(user: str, argv: list[str], env: dict[str, str]
         raise RequestRejected(f"there is no user {user!r} on the node") from None
     child = os.fork()  # the init may have to serve the FUSE file system meanwhile
     if child == 0:
-        for directory, subdirectories, files in os.walk("."):
+        for parent, subdirectories, files in os.walk("."):
             for name in (".", *subdirectories, *files):
                 with suppress(FileNotFoundError):  # a running system creates and deletes files
-                    os.lchown(os.path.join(directory, name), ids.pw_uid, ids.pw_gid)
+                    os.lchown(os.path.join(parent, name), ids.pw_uid, ids.pw_gid)
         os._exit(0)
     os.waitpid(child, 0)
     groups = os.getgrouplist(user, ids.pw_gid)
@@ -670,6 +682,7 @@ def chown_home_and_spawn_as_user(user: str, argv: list[str], env: dict[str, str]
         argv,
         {**env, **_make_user_environment(ids)},
         fds,
+        cwd=directory,
         user=ids.pw_uid,
         group=ids.pw_gid,
         extra_groups=groups,

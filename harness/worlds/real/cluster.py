@@ -364,6 +364,9 @@ class RealCluster(ABC):
 
     # --- Connections
 
+    async def count_listening_ports(self, node: str) -> int:
+        return int(await self._hosts[node].send_request_for_result({"op": "listeners"}))
+
     async def reset_tcp_connections(self, links: Iterable[Link]) -> int:
         """Reset the TCP connections between the given pairs of nodes, and return their number.
 

@@ -166,6 +166,8 @@ class NodeHandle:
     """The harness's handle on one node: the connection to its init, and the processes started there."""
 
     def __init__(self, node: str, sock: socket.socket, on_exit: Callable[[Exit], None]) -> None:
+        self.working_directory: str | None = None
+        """The subdirectory of the home in which processes start, if not in the home itself."""
         self._node = node
         self._on_exit = on_exit
         self._ids = itertools.count()
@@ -336,6 +338,7 @@ class NodeHandle:
             "user": user,
             "alone": alone,
             "watch": list(watch),
+            "directory": self.working_directory,
         }
         try:
             await self._channel.request(request, [stdout, stderr])

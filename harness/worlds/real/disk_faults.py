@@ -8,7 +8,15 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, cast
 
-from splitbrain.harness.worlds import BaseCluster, Cluster, CrashStep, DiskCondition, Exit, InjectionError
+from splitbrain.harness.worlds import (
+    BaseCluster,
+    Cluster,
+    CrashStep,
+    DiskCondition,
+    Exit,
+    InjectionError,
+    make_unsupported_error,
+)
 from splitbrain.harness.worlds.capabilities import NEW_ADDRESS, SILENT_KILL
 from splitbrain.harness.worlds.cluster import DiskLimits
 from splitbrain.harness.worlds.disk import corruption
@@ -59,6 +67,10 @@ class DiskFaultCluster(RealCluster, BaseCluster):
             if not transport.is_closing():
                 transport.abort()
 
+    def start_processes_on_disks(self) -> None:
+        for host in self._hosts.values():
+            host.working_directory = "data"
+
     async def _boot_node(self, node: str) -> None:
         """Mount the node's disk and connect its network. Call this before starting its process."""
         if self._may_vanish and not self.is_process_running(node):
@@ -68,11 +80,18 @@ class DiskFaultCluster(RealCluster, BaseCluster):
             await self._hosts[node].request({"op": "boot"})
 
     async def power_off(self, node: str) -> None:
-        if not (self._supports_disk_faults or SILENT_KILL in self.capabilities):
+        if not self._supports_disk_faults:
             await super().power_off(node)
         await self._hold_down(node)
         if self.is_process_running(node):
-            await self._vanish(node, POWER_CUT_STEPS if self._supports_disk_faults else SILENT_KILL_STEPS)
+            await self._vanish(node, POWER_CUT_STEPS)
+
+    async def kill_silently(self, node: str) -> None:
+        if SILENT_KILL not in self.capabilities:
+            raise make_unsupported_error(self, SILENT_KILL)
+        await self._hold_down(node)
+        if self.is_process_running(node):
+            await self._vanish(node, SILENT_KILL_STEPS)
 
     async def _vanish(self, node: str, steps: Sequence[str]) -> None:
         """Send the node's init the requests that disconnect and kill it."""

@@ -63,7 +63,7 @@ from splitbrain.harness.worlds.sim.randomness import RandomStream
 
 SIM_CAPABILITIES = frozenset(CAPABILITIES) - {
     *("commands", "clients", "users", "clock reading"),
-    *("stalled disk", "disk journal", "goroutine hold", "request faults", "new address"),
+    *("stalled disk", "disk journal", "goroutine hold", "request faults", "new address", "silent kill"),
     *RESOURCE_CAPABILITIES,
     *SYSCALL_CAPABILITIES,
     *("jitter", "corruption", "bandwidth", "protocols", "message order"),

@@ -13,10 +13,12 @@ def list_covered(*declared):
     [
         ("terminate", []),
         ("kill", ["terminate"]),
-        ("power", ["crash-point", "kill", "terminate"]),
-        ("crash-point", ["power", "kill", "terminate"]),
+        ("power", ["crash-point", "silent-kill", "kill", "terminate"]),
+        ("crash-point", ["power", "silent-kill", "kill", "terminate"]),
+        ("silent-kill", ["kill", "terminate"]),
+        ("readdress", ["silent-kill", "kill", "terminate"]),
         ("syscall", ["kill", "terminate"]),
-        ("broken-disk", ["disk", "power", "crash-point", "kill", "terminate"]),
+        ("broken-disk", ["disk", "power", "crash-point", "silent-kill", "kill", "terminate"]),
         *((kind, []) for kind in ("partition", "network", "request", "pause", "clock", "disk", "membership")),
     ],
 )

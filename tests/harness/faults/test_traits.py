@@ -19,7 +19,7 @@ SPECIFIC = {
         "harness/crash_images/",
         "harness/scripted/nemesis.py",
         "harness/faults/plan_rules.py:check_images",
-        "harness/scenarios/model.py:_may_lose_writes_in_power_cut",
+        "harness/store/upgrade/silent_kills.py:are_silent_kills",
         *(f"nemesis/{name}.py" for name in ("clock", "crash_point", "disk", "goroutine", "maintenance")),
         *(f"nemesis/{name}.py" for name in ("membership", "network", "partition", "pause", "request")),
         *("nemesis/upgrade.py", "nemesis/startup.py", "nemesis/catalogue.py"),

@@ -81,6 +81,7 @@ def judge(gate, record, faults, lost=(), problems=(), doubts=()):
         ("kill", DB, True),
         ("readdress", DB, True),
         ("readdress", {"nodes": ["api"]}, False),
+        ("silent-kill", DB, True),
         ("power", KEPT_DISKS, True),
         ("power", {**DB, "forgot_connections": True, "unwritten": ["db"]}, True),
         ("power", {**DB, "forgot_connections": True}, False),
@@ -103,7 +104,9 @@ def test_a_loss_is_open_within_its_bounds_after_any_fault_that_only_kills(build_
 @pytest.mark.parametrize(
     ("gate", "kind", "status"),
     [
-        (keep((("power@db",),)), "power", "open"),
+        (keep((("silent-kill@db",),)), "power", "open"),
+        (keep((("silent-kill@db",),)), "silent-kill", "open"),
+        (keep((("power@db",),)), "silent-kill", "new"),
         (keep((("readdress@db",),)), "kill", "new"),
         (keep((("readdress@db",),)), "power", "new"),
         (keep(status="fixed"), "readdress", "new"),
@@ -127,7 +130,7 @@ def test_a_harmless_power_cut_does_not_cover_for_a_later_one(build_record):
 
 
 @pytest.mark.parametrize(("lost", "result"), [((), "passed"), ([19], "failed")])
-@pytest.mark.parametrize(("kind", "value"), [("readdress", DB), ("power", KEPT_DISKS)])
+@pytest.mark.parametrize(("kind", "value"), [("readdress", DB), ("silent-kill", DB)])
 def test_the_cross_check_has_no_fault_that_only_kills(build_record, kind, value, lost, result):
     gate, record = keep(), build_record(f"{kind}:db,pause:db")
 

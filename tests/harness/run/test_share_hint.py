@@ -30,9 +30,9 @@ place = "/tmp/NAME.db" if mode in ("replicas", "fails-after-a-kill") else ":memo
 db = sqlite3.connect(place, isolation_level=None)
 db.execute("pragma synchronous = off")
 db.execute("create table if not exists kv (key primary key, value)")
-if mode == "fails-after-a-kill" and Path("data/started").exists():
+if mode == "fails-after-a-kill" and Path("started").exists():
     db.execute("update kv set value = cast('77777' as blob)")
-Path("data/started").touch()
+Path("started").touch()
 
 
 class Handler(BaseHTTPRequestHandler):

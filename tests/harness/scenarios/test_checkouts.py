@@ -171,10 +171,11 @@ def test_the_origin_of_an_untrusted_file_grants_nothing(old):
 def test_an_images_configuration_and_links_move_but_its_data_does_not(tmp_path):
     home = tmp_path / "nodes/n1"
     (home / "data").mkdir(parents=True)
-    for name in ("app.conf", "data/log"):
+    for name in ("app.conf", "data/app.conf", "data/log"):
         (home / name).write_text("load /a/old/plugin /a/older")
     (home / "data/plugin").symlink_to("/a/old/plugin")
     relocate_node_files(tmp_path, "/a/old", "/new")
     assert (home / "app.conf").read_text() == "load /new/plugin /a/older"
+    assert (home / "data/app.conf").read_text() == "load /new/plugin /a/older"
     assert (home / "data/log").read_text() == "load /a/old/plugin /a/older"
     assert (home / "data/plugin").readlink() == Path("/new/plugin")

@@ -49,7 +49,7 @@ def test_faults(cluster):
         read("n2")
     assert not cluster.is_running("n2")
     assert cluster.log("n1").count("serves") == 2
-    assert cluster.run("n1", "cat", "data/log").stdout.endswith(b"x 1\\n")
+    assert cluster.run("n1", "cat", "log").stdout.endswith(b"x 1\\n")
     with pytest.raises(ValueError, match="no node 'n4', only n1, n2, n3"):
         cluster.kill("n4")
     with pytest.raises(AssertionError, match="within 0.1 s; it returned None"):

@@ -37,11 +37,14 @@ async def open_peers(directory, *needed):
 
 async def observe_power_cut(directory, *needed):
     async with open_peers(directory, *needed) as (cluster, ask, start):
-        return await observe_reboot(ask, partial(cluster.power_off, "n1"), start)
+        end = cluster.kill_silently if SILENT_KILL in needed else cluster.power_off
+        return await observe_reboot(ask, partial(end, "n1"), start)
 
 
 @pytest.mark.parametrize(
-    "needed", [["power"], [SILENT_KILL], WITH_SWITCH(["power", REQUEST_FAULTS])], ids=str
+    "needed",
+    [["power"], [SILENT_KILL], ["power", SILENT_KILL], WITH_SWITCH(["power", REQUEST_FAULTS])],
+    ids=str,
 )
 def test_a_node_without_power_forgets_the_connections_that_it_opened_and_accepted(tmp_path, needed):
     assert asyncio.run(observe_power_cut(tmp_path, *needed)) == REBOOT
@@ -71,7 +74,7 @@ def test_the_harness_does_not_wait_on_a_forgotten_connection(tmp_path):
             await ask("n1", "look", 0)
             reader, _writer = await open_stream(cluster, "n1", idle_peer.PORT)
             await reader.readexactly(1)
-            await cluster.power_off("n1")
+            await cluster.kill_silently("n1")
             await start()
             assert await asyncio.wait_for(reader.read(), 60) == b""
 

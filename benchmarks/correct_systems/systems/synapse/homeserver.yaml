@@ -1,7 +1,7 @@
 server_name: chat.test
 listeners: [{port: 8008, type: http, bind_addresses: [0.0.0.0], resources: [{names: [client]}]}]
 database: {name: psycopg2, allow_unsafe_locale: true, args: {host: db, user: app, dbname: app}}
-media_store_path: data/media
+media_store_path: media
 signing_key_path: signing.key
 report_stats: false
 trusted_key_servers: []

@@ -8,7 +8,7 @@ SESSION_ENGINE = "django.contrib.sessions.backends.cache"  # the default cache i
 DATABASES = {
     "default": {
         "ENGINE": "django.db.backends.sqlite3",
-        "NAME": "data/site.db",
+        "NAME": "site.db",
         "OPTIONS": {"transaction_mode": "IMMEDIATE", "init_command": "PRAGMA journal_mode=WAL"},
     }
 }

@@ -10,6 +10,7 @@ from splitbrain.harness.campaigns.night import plan
 from splitbrain.harness.store import night
 from splitbrain.harness.store.checklist import Cell
 from splitbrain.harness.store.night import MeasuredLoad, read_plan
+from splitbrain.harness.worlds.netns import cluster as netns
 from tests.support.hunt_records import build_hunt, build_trial
 from tests.support.virtual_hunt import VirtualHunt, describe
 
@@ -43,6 +44,17 @@ class Hunt(VirtualHunt):
 
 def get_duration(entry):
     return read_plan(entry).faults[0].duration
+
+
+@pytest.mark.parametrize("problem", [None, "no device"])
+def test_a_silent_crash_stands_in_for_a_power_cut_that_cannot_be_tested(monkeypatch, problem):
+    monkeypatch.setattr(
+        netns, "_detect_features", lambda: netns._SupportedFeatures(None, disks_missing=problem)
+    )
+    hunt = Hunt()
+    columns = {column for _, column in hunt.start_all()}
+    assert columns & {"power cut", "silent crash"} == {"silent crash" if problem else "power cut"}
+    assert ("no device" in hunt.reasons["db", "power cut"]) == bool(problem)
 
 
 def test_each_service_gets_each_fault_alone_and_the_kills_come_first():

@@ -239,9 +239,9 @@ daemon off; master_process off; user root; pid pid; error_log stderr notice;
 events {}
 http {
     access_log off;
-    client_body_temp_path data/new; proxy_temp_path tmp; fastcgi_temp_path tmp;
+    client_body_temp_path new; proxy_temp_path tmp; fastcgi_temp_path tmp;
     uwsgi_temp_path tmp; scgi_temp_path tmp;
-    server { listen 8080; root data; dav_methods PUT; }
+    server { listen 8080; root .; dav_methods PUT; }
 }
 """
 SYSTEM = """

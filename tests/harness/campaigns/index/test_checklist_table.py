@@ -172,8 +172,7 @@ def test_a_power_cut_without_faulty_disks_is_no_pass_for_durability():
     table = build_checklist_table(
         build_hunt(build_trial("valid", "power db", cell=("db", "power cut"), impact=impact))
     )
-    assert table.cells[0].text == "no outage; lost writes not tested"
-    assert "lost writes not tested" in dict(table.explain_terms())
+    assert (table.cells[0].status, table.cells[0].text) == ("not tested", "the world had no faulty disks")
 
 
 @pytest.mark.parametrize("has_returned", [False, True])

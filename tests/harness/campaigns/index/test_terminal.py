@@ -33,7 +33,7 @@ def build_pass(row, column):
         fault_seconds=5,
         during=Disruption(symptom="hung", requests=40),
         back_seconds=1.0 + COLUMNS.index(column),
-        has_kept_disks=column == "power cut",
+        unsupervised=(row,) * (column == "power cut"),
     )
     return build_trial("valid", "kill db", cell=(row, column), impact=impact)
 
@@ -61,7 +61,7 @@ def test_a_passing_hunt_of_three_services_ends_with_at_most_35_lines(doubt_count
     text = " ".join(" ".join(lines).split())
     assert text.count(f"12 faults passed: at worst requests hung, back in 14 s ({COLUMNS[-1]})") == 3
     assert text.count("errors not tested: it speaks TLS") == 3
-    assert text.count("power cut passed: requests hung, back in 6 s; lost writes not tested") == 3
+    assert text.count("power cut passed: requests hung, back in 6 s; Compose would not restart it") == 3
 
 
 def test_a_table_that_fits_has_each_result():
@@ -72,9 +72,9 @@ def test_a_table_that_fits_has_each_result():
 def test_only_unusual_cells_have_a_legend_unless_the_hunt_is_verbose():
     loss = Impact(damage=(Damage(key="lost-write", count=3),))
     record = build_wide_hunt(build_trial("invalid", "kill db", cell=("db", "crash"), impact=loss))
-    terms = [*COLUMNS, "passed", "failed", "hung", "lost writes not tested"]
+    terms = [*COLUMNS, "passed", "failed", "hung", "Compose would not restart it"]
     brief, verbose = format_lines(record), format_lines(record, is_verbose=True)
-    for lines, explained in ((brief, ["crash", "failed", "lost writes not tested"]), (verbose, terms)):
+    for lines, explained in ((brief, ["crash", "failed", "Compose would not restart it"]), (verbose, terms)):
         assert [term for term in terms if any(line.startswith(f"{term}: ") for line in lines)] == explained
         assert any("FAILED: 3 acknowledged" in line for line in lines)
     assert sum("passed: requests hung" in line for line in verbose) == 38

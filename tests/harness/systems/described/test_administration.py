@@ -102,15 +102,13 @@ def test_an_empty_version_does_not_fail_the_setup(play):
 
 async def replace_n1(system, cluster):
     """Return the new node's arguments, and the files that it has."""
-    await cluster.run("n1", ["touch", "data/old"])
+    await cluster.run("n1", ["touch", "old"])
     await cluster.kill("n1")
     await system.remove_and_wipe_node(cluster, OPTIONS, "n1")
     await system.start(cluster, OPTIONS, "n1")
     while not await system.are_all_servers_members(cluster, OPTIONS):  # noqa: ASYNC110
         await asyncio.sleep(0.05)
-    done = await cluster.run(
-        "n1", ["sh", "-c", "until [ -s data/arguments ]; do :; done; cat data/a*; ls data"]
-    )
+    done = await cluster.run("n1", ["sh", "-c", "until [ -s arguments ]; do :; done; cat a*; ls"])
     return done.stdout.decode().split()
 
 

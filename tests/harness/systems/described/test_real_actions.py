@@ -15,7 +15,7 @@ import json, os, sys, uuid
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 TOKEN = "token-of" + "-alice"
-is_restarted, log = os.path.exists("data/sent"), open("data/sent", "ab", 0)
+is_restarted, log = os.path.exists("sent"), open("sent", "ab", 0)
 
 class Api(BaseHTTPRequestHandler):
     def do_POST(self):
@@ -82,17 +82,17 @@ message = [
   {{ request = "POST /rooms/{{room}}/{{id}}" }},
 ]
 notice = {{ call = "notify" }}
-note = "sh -c 'echo $1; echo $0 >> data/sent' {{id}} {{token}}"
+note = "sh -c 'echo $1; echo $0 >> sent' {{id}} {{token}}"
 [checks]
 within = "200ms"
-sent = {{ command = "cat data/sent", exactly_once = ["message", "notice", "note"] }}
+sent = {{ command = "cat sent", exactly_once = ["message", "notice", "note"] }}
 """
 LOAD = f"""
 load = "{sys.executable} send.py {{address}} {{token}}"
 [checks]
 within = "200ms"
-repeated = "sh -c 'sort data/sent | uniq -d'"
-sent = {{ command = "sh -c 'wc -l < data/sent'", grows = true }}
+repeated = "sh -c 'sort sent | uniq -d'"
+sent = {{ command = "sh -c 'wc -l < sent'", grows = true }}
 """
 KILLS = ("--system=app.toml", "--nemesis=kill", "--time-limit=2s", "--interval=0.5", "--fault-duration=0.2")
 
@@ -185,7 +185,7 @@ tls = ["api.pem"]
 http.logged_out = 401
 operations.message = { request = "POST /messages/{id}" }
 checks.within = "200ms"
-checks.sent = { command = "cat data/sent", exactly_once = "message" }
+checks.sent = { command = "cat sent", exactly_once = "message" }
 """
 
 

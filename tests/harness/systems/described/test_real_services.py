@@ -197,7 +197,7 @@ def test_a_fault_keeps_a_node_down_that_was_about_to_restart(tmp_path):
         exits = asyncio.Queue()
         cluster.on_exit(exits.put_nowait)
         for node in cluster.nodes:
-            await cluster.write(node, "stop", b"")
+            await cluster.write(node, "data/stop", b"")
             while (await exits.get()).node != node:
                 pass
             if node == "n1":

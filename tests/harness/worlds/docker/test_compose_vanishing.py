@@ -1,4 +1,4 @@
-"""A container's power cut and its new address, as its peer sees them."""
+"""A container's silent kill and its new address, as its peer sees them."""
 
 import json
 from contextlib import nullcontext
@@ -58,7 +58,7 @@ def test_a_container_vanishes_and_returns_at_its_old_or_a_new_address(
             await check_move(cluster, ask, start, ["n1", "db"])
             assert await list_configured_addresses(cluster) == configured != []
             assert await cluster.read("n1", "/file") == b"kept"
-            assert await observe_reboot(ask, partial(cluster.power_off, "n1"), start) == REBOOT
+            assert await observe_reboot(ask, partial(cluster.kill_silently, "n1"), start) == REBOOT
         finally:
             await cluster.close()
 
@@ -99,7 +99,11 @@ def test_a_moved_container_keeps_the_settings_of_its_endpoint(service, kept):
 @pytest.mark.nightly
 @pytest.mark.parametrize(
     ("worker", "kind", "outcome"),
-    [("caches", "readdress", "invalid"), ("correct", "readdress", "valid"), ("caches", "power", "valid")],
+    [
+        ("caches", "readdress", "invalid"),
+        ("correct", "readdress", "valid"),
+        ("caches", "silent-kill", "valid"),
+    ],
 )
 def test_a_worker_must_resolve_the_name_again(engine, compose, image, tmp_path, worker, kind, outcome):
     service = {"image": image, "volumes": [f"{pushed_jobs.__file__}:/app.py:ro"], "dns": "127.0.0.1"}

@@ -26,7 +26,7 @@ def test_it_conforms(check: conformance.ConformanceCheck, tmp_path: Path) -> Non
 
 def test_it_can_do_everything_but_what_needs_a_real_machine() -> None:
     of_kernels = {"jitter", "corruption", "bandwidth", "protocols", "clock reading", *RESOURCE_CAPABILITIES}
-    of_kernels |= {"message order", "new address"}
+    of_kernels |= {"message order", "new address", "silent kill"}
     of_processes = {
         "goroutine hold",
         "request faults",

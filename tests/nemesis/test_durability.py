@@ -1,0 +1,151 @@
+"""A power cut reaches the files in a node's working directory, and is no pass where it reaches none."""
+
+import asyncio
+import sys
+from pathlib import Path
+from random import Random
+from types import SimpleNamespace
+
+import pytest
+
+from splitbrain.harness.records.options import Options, Roles
+from splitbrain.harness.records.promises import Exemption, Promise
+from splitbrain.harness.store.upgrade.images import fill_working_directories
+from splitbrain.harness.systems.etcd.adapter import Etcd
+from splitbrain.harness.systems.proconsul.adapter import Proconsul
+from splitbrain.harness.test import Environment
+from splitbrain.nemesis.durability import should_have_written
+from tests.support import forgetful_store, pushed_jobs
+from tests.support.commands import get_only_run, run_test
+from tests.support.privileges import require_fuse
+
+STORE = f"{sys.executable} -IS {forgetful_store.__file__}"
+TRAFFIC = """
+nodes = 1
+port = 8080
+rate = 20
+operations.add = { request = "POST /{id}" }
+checks.within = "1s"
+checks.stored = { request = "GET /", at_least_once = "add" }
+"""
+CUT = "power[start=2 duration=0.5 times=1]"
+
+
+def run_file(directory, text, nemesis, seconds=4):
+    (directory / "s.toml").write_text(text)
+    return get_only_run(
+        run_test(directory, "--system=s.toml", f"--nemesis={nemesis}", f"--time-limit={seconds}")
+    )
+
+
+@pytest.mark.parametrize("nemesis", [CUT, "crash-images:power"])
+@pytest.mark.parametrize(("weakness", "outcome"), [("power", "invalid"), ("", "valid")])
+def test_a_file_in_the_working_directory_must_be_synced(tmp_path, nemesis, weakness, outcome):
+    require_fuse()
+    found = run_file(tmp_path, f'command = "{STORE} . {weakness}"{TRAFFIC}', nemesis)
+    assert found["outcome"] == outcome, found["summary"]
+
+
+@pytest.mark.parametrize(
+    ("promise", "outcome"),
+    [
+        ("", "unknown"),
+        ('promises.invariant = { unless = "power cut", loses = "1s" }', "unknown"),
+        ('promises.invariant = { unless = "crash" }', "valid"),
+    ],
+)
+def test_a_power_cut_misses_a_durable_store_whose_files_are_elsewhere(tmp_path, promise, outcome):
+    require_fuse()
+    found = run_file(tmp_path, f'command = "{STORE} .. power"{TRAFFIC}{promise}', CUT)
+    assert found["outcome"] == outcome, found["summary"]
+    assert ("Nothing was ever written to the disk of n1" in found["summary"]) == (outcome == "unknown")
+
+
+@pytest.mark.parametrize(
+    ("directory", "victims", "outcome"),
+    [("..", ["idle"], "valid"), (".", ["idle", "broker"], "valid"), ("..", ["idle", "broker"], "unknown")],
+)
+def test_a_stateless_service_passes_but_does_not_cover_for_a_store(tmp_path, directory, victims, outcome):
+    require_fuse()
+    program = f"{sys.executable} -I {pushed_jobs.__file__}"
+    commands = {
+        "broker": f"{program} broker {directory}",
+        "worker": f"{program} correct",
+        "idle": "sleep 600",
+    }
+    services = "".join(f'service.{name}.command = "{command}"\n' for name, command in commands.items())
+    cuts = ",".join(f"power:{victim}" for victim in victims)
+    (tmp_path / "s.toml").write_text(pushed_jobs.TRAFFIC + services)
+    options = (f"--nemesis={cuts}", "--interval=1", "--fault-duration=0.5", "--time-limit=8", "--seed=1")
+    found = get_only_run(run_test(tmp_path, "--system=s.toml", *options))
+    assert found["outcome"] == outcome, found["summary"]
+
+
+@pytest.mark.parametrize("user", ["", 'user = "nobody"'])
+def test_a_program_a_log_and_a_socket_work_in_the_working_directory(tmp_path, user):
+    require_fuse()
+    (tmp_path / "start.sh").write_text(f"""#!/bin/sh -e
+rm -f app.sock
+{sys.executable} -IS -c 'from socket import *; s = socket(AF_UNIX); s.bind("app.sock"); s.listen()
+socket(AF_UNIX).connect("app.sock")'
+echo started >>app.log
+exec {STORE} .
+""")
+    text = f'prepare = "install {{here}}/start.sh server"\ncommand = "./server"\n{user}{TRAFFIC}'
+    found = run_file(tmp_path, text, CUT)
+    assert found["outcome"] == "valid", found["summary"]
+
+
+def ask(node, promise, system=None, roles=None, written=()):
+    async def has_written_to_disk(node):
+        return node in written
+
+    async def count_listening_ports(node):
+        return int(node != "n4")
+
+    nodes = ("n1", "n2", "n3", "n4")
+    cluster = SimpleNamespace(
+        nodes=nodes, has_written_to_disk=has_written_to_disk, count_listening_ports=count_listening_ports
+    )
+    options = Options(nodes, 2, roles=roles or Roles())
+    environment = Environment(cluster, system or Etcd(), options, Random(0), data_promise=promise)
+    return asyncio.run(should_have_written(environment, node))
+
+
+@pytest.mark.parametrize(
+    ("promise", "is_durable"),
+    [
+        (None, False),
+        (Promise("", given=False), False),
+        (Promise(""), True),
+        (Promise("", unless=(Exemption("crash", count=2),)), False),
+        (Promise("", unless=(Exemption("crash", nodes=("n2",)),)), True),
+        (Promise("", unless=(Exemption("failover"),)), True),
+        (Promise("", unless=(Exemption("power cut", recovers=False, permits_loss=False),)), True),
+    ],
+)
+def test_only_a_promise_that_covers_the_power_cut_needs_a_disk(promise, is_durable):
+    assert ask("n1", promise) == is_durable
+
+
+def test_a_client_agent_needs_no_disk():
+    assert [ask(node, Promise(""), Proconsul()) for node in ("n2", "n3")] == [True, False]
+
+
+@pytest.mark.parametrize(("writer", "is_expected"), [("n2", False), ("n3", True), ("n4", True)])
+def test_only_another_back_end_may_hold_the_data(writer, is_expected):
+    roles = Roles({"cache": ("n1",), "db": ("n2",), "api": ("n3",), "worker": ("n4",)}, requests_to=("n3",))
+    assert ask("n1", Promise(""), roles=roles, written=[writer]) == is_expected
+
+
+@pytest.mark.parametrize(
+    ("version", "system", "is_copied"), [(4, "s.toml", True), (5, "s.toml", False), (4, "etcd", False)]
+)
+def test_an_old_image_of_a_system_file_finds_its_configuration(tmp_path, version, system, is_copied):
+    home = tmp_path / "nodes/n1"
+    for path in ("app.conf", "keys/own", "state", "data/state"):
+        (home / path).parent.mkdir(parents=True, exist_ok=True)
+        (home / path).write_text(path)
+    fill_working_directories(tmp_path, version, SimpleNamespace(system=system))
+    assert [Path(home, "data", path).exists() for path in ("app.conf", "keys/own")] == [is_copied] * 2
+    assert (home / "data/state").read_text() == "data/state"
