@@ -64,6 +64,7 @@ from splitbrain.harness.faults.timeline import (
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import (
     FINDINGS,
+    OVERTIME,
     SAFETY_ONLY_FROM,
     TAKEOVER_WAIT,
     TESTED,
@@ -221,6 +222,10 @@ class FaultEffectiveness:
             details["moment"] = moment
         faults_ = "1 fault" if len(effective) == 1 else f"{len(effective):,} faults"
         summary = f"{faults_}. During faults, {served:,} of {begun:,} operations succeeded."
+        if 0 < self.time_limit < over_ns / 1e9 - 1:
+            details[OVERTIME] = (
+                f"The faults needed {over_ns / 1e9:.0f} s, so the run went past its time limit."
+            )
         if acting := Counter(one.kind for one in effective if _count_dropped(one) != 0):
             listed = ", ".join(f"{kind} ({count:,})" for kind, count in acting.items())
             details[TESTED] = f"Faults that took effect: {listed}."
@@ -230,7 +235,7 @@ class FaultEffectiveness:
         if vain and (served or self.requests_to) and self.expects_failover and not (failover or cut_short):
             failover = (
                 f"No failover was seen while {vain.describe()}: after {vain.period.seconds:.1f} s, the rest "
-                "did not yet serve as before. If the system needs longer, lengthen the fault."
+                "did not yet serve as before."
             )
         notes = [failover, _describe_unverified_faults(effective), describe_unperformed_actions(done)]
         notes += [_describe_traffic_without_errors(done), self._describe_faults_without_data(effective)]
@@ -275,10 +280,7 @@ class FaultEffectiveness:
         which = (
             "the fault that hit the leader" if len(aimed) == 1 else f"{len(aimed)} faults that hit the leader"
         )
-        return (
-            f"No failover was seen during {which}, in up to {longest:.1f} s, so none was tested. If the "
-            "system needs longer, raise --interval and --time-limit."
-        )
+        return f"No failover was seen during {which}, in up to {longest:.1f} s, so none was tested."
 
     def _describe_faults_without_data(self, effective: Sequence[Fault]) -> str | None:
         """Return a warning if a fault hit a node of a datacenter without data, or a link inside of one."""

@@ -50,7 +50,7 @@ from splitbrain.checkers._invariant.run import Query as Query
 from splitbrain.checkers._invariant.run import Result as Result
 from splitbrain.checkers._invariant.violations import find_violations, list_unfinished_work
 from splitbrain.checkers.evidence.requirement import Finding, ObservedRun, Requirement
-from splitbrain.harness.faults.timeline import list_cluster_fault_states, list_injected_faults
+from splitbrain.harness.faults.timeline import list_cluster_fault_states
 from splitbrain.harness.history import History
 from splitbrain.harness.judge.recovery import describe_declines, find_lasting_declines
 from splitbrain.harness.verdict import LATE, UNTESTED, Evidence, Verdict
@@ -223,7 +223,6 @@ class EffectsAreSeen(Requirement):
         for check, readings in observed.readings.items():
             yield from _describe_fall(run, observed, check, readings)
         yield from _describe_replicas(observed)
-        yield from _describe_possible_repair(observed)
         if observed.load and polls.keys() == observed.last_attempts.keys():
             if any(query.expect == "growth" for query in queries):
                 why = "A count does not show that each request of the load had exactly one effect."
@@ -231,22 +230,6 @@ class EffectsAreSeen(Requirement):
             else:
                 why = "No check shows that the load had an effect. Add one that counts, with `grows = true`."
                 yield Finding("untested" if names else "missing", "effects", why)
-
-
-def _describe_possible_repair(run: Run) -> Iterator[Finding]:
-    """Name the last restart that may have hidden a stall, which only the final checks would have shown."""
-    faults, asked = list_injected_faults(run.history), {one.invoke.node for one in run.submissions}
-    for fault in reversed(faults):
-        earlier = (one for one in faults if one.end_ns < fault.begin_ns)
-        workers = {*fault.nodes} - asked if fault.kind_definition.kills else set()
-        if workers and any(not workers.issubset(one.nodes) for one in earlier):
-            why = (
-                "If background work stalled after an earlier fault, the restart of "
-                f"{', '.join(sorted(workers))} at {fault.end_ns / 1e9:.1f} s may have repaired it before the "
-                "checks. `splitbrain hunt` tries each fault alone."
-            )
-            yield Finding("untested", "effects", why)
-            return
 
 
 def _describe_deletions(run: ObservedRun, observed: Run, name: str) -> Finding:

@@ -147,7 +147,6 @@ def build_test(record: TestRecord, *, from_record: bool = False) -> Test:
     from splitbrain.harness import registry
     from splitbrain.harness.test import Test
     from splitbrain.nemesis import schedule
-    from splitbrain.nemesis.long_faults import compute_min_time_limit
 
     options = record.build_system_options(record.nodes, adopted=record.adopted)
     system, chosen, capabilities = (
@@ -184,11 +183,6 @@ def build_test(record: TestRecord, *, from_record: bool = False) -> Test:
     # Simulated time is cheap, so each seed draws a timing.
     if get_world_traits(record.world).is_simulated and plan.has_only_options:
         timing = schedule.vary_timing(timing, Random(f"{record.seed}/timing"))
-    has_room_for_long_fault = (
-        plan.has_only_options
-        and not (record.interval or record.fault_duration)
-        and (record.time_limit >= compute_min_time_limit(timing.long_fault_seconds))
-    )
     try:
         package = nemesis.build_package(
             plan,
@@ -222,7 +216,7 @@ def build_test(record: TestRecord, *, from_record: bool = False) -> Test:
         time_limit=record.time_limit,
         operation_timeout=record.operation_timeout,
         seed=record.seed,
-        long_fault_seconds=timing.long_fault_seconds if has_room_for_long_fault else 0.0,
+        long_fault_seconds=0.0 if timing.interval or timing.duration else timing.long_fault_seconds,
         measures_capacity=record.measures_capacity,
         is_simulated=get_world_traits(record.world).is_simulated,
         build_longer_nemesis=partial(_build_longer_nemesis, record) if record.extends_time_limit else None,
@@ -276,7 +270,7 @@ def _add_availability_promise(system: System, options: Options, workload: str) -
 
 def compute_default_time_limit(workload: Workload, system: System, options: Options) -> float:
     """Return the workload's time limit, or a longer one if its long faults need that with this system."""
-    from splitbrain.nemesis.long_faults import compute_min_time_limit
+    from splitbrain.nemesis.schedule import compute_min_time_limit
 
     return max(workload.time_limit, compute_min_time_limit(workload.long_fault_seconds(system, options)))
 
@@ -587,7 +581,7 @@ def _add_common_checkers(test: Test, workload_checkers: Sequence[Checker]) -> li
     from splitbrain.harness.run.final_phase import Converging
     from splitbrain.harness.systems import Replicated
     from splitbrain.harness.terms import build_terms
-    from splitbrain.nemesis.long_faults import compute_min_time_limit
+    from splitbrain.nemesis.schedule import compute_min_time_limit
 
     roles = test.options.roles
     survival = Terms(test.nodes, roles)
@@ -710,30 +704,6 @@ def _may_serve_stale_reads(promise: Promise | None, options: Options) -> bool:
         return False
     return promise.staleness is not None or (
         options.reads != "consistent" and not promise.forbids_stale_reads
-    )
-
-
-def explain_short_time_limit(spec: Spec, test: Test) -> str | None:
-    """Return a message if no failure within the time limit can last as long as the workload needs."""
-    from splitbrain.checkers.evidence.detection import FailureOutlastsBound
-    from splitbrain.harness.faults.kinds import get_fault_kind
-    from splitbrain.harness.run.evidence import list_requirements
-    from splitbrain.nemesis.long_faults import compute_min_time_limit
-
-    if test.promise is None or not any(get_fault_kind(kind).isolates_nodes for kind in test.nemesis.kinds):
-        return None
-    fault_seconds = test.workload.long_fault_seconds(test.system, test.options)
-    needed = compute_min_time_limit(fault_seconds)
-    may_have_own_long_fault = spec.time_limit > fault_seconds and (
-        not spec.plan.has_only_options or (spec.fault_duration or 0) >= fault_seconds
-    )
-    if spec.time_limit >= needed or may_have_own_long_fault:
-        return None
-    if not any(isinstance(requirement, FailureOutlastsBound) for requirement in list_requirements(test)):
-        return None
-    return (
-        f"{spec.time_limit:g} s are too short to test failure detection; "
-        f"{test.workload.name} needs --time-limit={needed:g} or more"
     )
 
 

@@ -155,8 +155,6 @@ _HEADER: pytest.StashKey[list[str]] = pytest.StashKey()
 _NIGHT: pytest.StashKey[PytestNightRunner] = pytest.StashKey()
 _SCRIPTED: pytest.StashKey[ScriptedTestRun] = pytest.StashKey()
 _BACKGROUND: pytest.StashKey[BackgroundRun] = pytest.StashKey()
-_COLLECTED: pytest.StashKey[list[str]] = pytest.StashKey()
-"""The workloads of the tests that `-k` and similar options have left."""
 _NO_REAL_WORLD: pytest.StashKey[str | None] = pytest.StashKey()
 """Why this machine cannot run real processes, if the session fell back to the simulator."""
 
@@ -210,8 +208,6 @@ def pytest_collection_modifyitems(config: pytest.Config, items: Sequence[pytest.
         if _NIGHT in config.stash:
             config.stash[_HEADER] = config.stash[_NIGHT].format_header_lines()
             return
-        specs = (item.callspec.params for item in items if hasattr(item, "callspec"))
-        config.stash[_COLLECTED] = list(dict.fromkeys(one[FIXTURE][0] for one in specs if FIXTURE in one))
         check_session_options(config)
         if not hasattr(config, "workerinput"):
             config.stash[_HEADER] = _format_header_lines(config)
@@ -292,22 +288,6 @@ def _check_options(options: RunOptions) -> None:
         raise pytest.UsageError("\n".join([str(error), *notices])) from error
 
 
-def _find_undecidable_workloads(config: pytest.Config) -> dict[str, str]:
-    """Return the workloads that the user did not name and `--time-limit` cannot decide, with the reasons.
-
-    The result is empty if no other workload would run, because a session of skips looks like a pass.
-    """
-    options = read_options(config.option)
-    if options.time_limit is None or options.workload not in (None, "all"):
-        return {}
-    reasons = {}
-    for name in config.stash.get(_COLLECTED, None) or _list_selected_workloads(options):
-        record = resolve.build_test_record(options, name, options.nemesis)
-        if (test := assembly.build_test(record)).promise is not None:
-            reasons[name] = assembly.explain_short_time_limit(record, test)
-    return {} if all(reasons.values()) else {name: why for name, why in reasons.items() if why}
-
-
 def _build_test(options: RunOptions, workload: str, nemesis: str) -> Test:
     return assembly.build_test(resolve.build_test_record(options, workload, nemesis))
 
@@ -336,13 +316,10 @@ def splitbrain_promise(request: pytest.FixtureRequest) -> PromiseTestRun | Plann
     test = assembly.build_test(record)
     if test.promise is None:
         pytest.skip(f"skipped: {assembly.explain_missing_promise(test)}")
-    undecidable = _find_undecidable_workloads(config)
-    if workload in undecidable:
-        pytest.skip(f"skipped: {undecidable[workload]}")
     reason = config.stash.get(_NO_REAL_WORLD, None)
     if reason is not None:
         record.skipped[f"world {REAL_WORLD}"] = f"simulated instead: {reason}"
-    if request.node is request.session.items[0] and not undecidable:
+    if request.node is request.session.items[0]:
         _start_background_run(config, request.session.items)
     background = config.stash.get(_BACKGROUND, None) if request.node is request.session.items[-1] else None
     soon = _list_selected_workloads(read_options(config.option))
@@ -493,7 +470,6 @@ def _format_header_lines(config: pytest.Config) -> list[str]:
         ]
     unpromised = {name: assembly.explain_missing_promise(test) for name, test in without_faults.items()}
     skipped = {name: why for name, why in unpromised.items() if why is not None}
-    skipped.update(_find_undecidable_workloads(config))
     skipped.update(first.nemesis.skipped)
     return lines + [f"splitbrain: skipping {name}: {why}" for name, why in skipped.items()]
 

@@ -22,9 +22,9 @@ from typing import (
 )
 
 from splitbrain.harness.active_faults import ActiveFaults
-from splitbrain.harness.faults.kinds import KINDS
+from splitbrain.harness.faults.kinds import KINDS, FaultKind
 from splitbrain.harness.faults.operations import is_fault_start, parse_fault_name
-from splitbrain.harness.faults.plan import PlannedFault
+from splitbrain.harness.faults.plan import FaultOption, PlannedFault
 from splitbrain.harness.faults.plan_text import has_turns
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.history import History, Op
@@ -359,25 +359,34 @@ class FaultChartStyle:
 
 
 @dataclass(frozen=True, slots=True)
-class FallbackFaults:
-    """A source of extra faults of one type, such as partitions.
+class FaultSeries:
+    """The faults that one entry of a plan can inject, for a run that times them (`harness.run.turns`)."""
 
-    The run injects the extra faults if none of the scheduled faults of that type took effect.
-    """
-
-    draw: Callable[[int, int], Source]
-    """Takes the number of the attempt and the run's time in nanoseconds, and returns a schedule."""
-    seconds: float
-    """The length of each schedule that `draw` returns."""
-
-
-@dataclass(frozen=True, slots=True)
-class Turn:
-    """A fault that the run ends itself, once the other nodes have taken over (`harness.run.absences`)."""
-
+    name: str
+    """The entry's name in `Package.asked`."""
+    key: str | None
+    """The key of its operations."""
+    kind: FaultKind
     fault: PlannedFault
-    schedule: Callable[[int], Source]
-    """Takes the run's time in nanoseconds, and returns a schedule that begins with the fault's start."""
+    draw: Callable[[int], Sequence[Operation]]
+    """Returns the schedule with this number. The first begins with the leader, if that is a target."""
+    timing: Literal["open", "until", "given", "overlapping"] = "overlapping"
+    """Whether the user has left its times open, asked for a takeover, given them, or asked for overlaps."""
+    may_repeat: bool = True
+    """Whether it is tried again if all its faults have missed."""
+    may_test_availability: bool = False
+    """Whether the run may add faults of its kind, on the nodes that a promise of availability names."""
+    find_watch: Callable[[Operation], Operation | None] = lambda start: None
+    """Returns the `await-moment` that must precede a start, if there is one."""
+
+    @property
+    def aims_at_leader(self) -> bool:
+        return "leader" in self.fault.words
+
+    @property
+    def has_alternatives(self) -> bool:
+        """Whether each of its faults has one of its words, and not all of them."""
+        return isinstance(self.fault, FaultOption)
 
 
 @dataclass(frozen=True, slots=True)
@@ -411,17 +420,14 @@ class Package:
     skipped: Mapping[str, str] = field(default_factory=dict)
     """The faults that `all` requested but this world cannot inject, with the reasons. The header and the
     report list them."""
-    spare: Mapping[str, FallbackFaults] = field(default_factory=dict)
-    """The spare faults of each kind."""
+    series: Sequence[FaultSeries] = ()
+    """The same faults for the cycle, which adds to the schedule or takes its place."""
+    has_overlaps: bool = False
+    """Whether the schedule has faults of several kinds that can be active together."""
     startup: Package | None = None
     """Faults that hit while the cluster forms. Its generator is a list of operations with explicit values."""
     rotations: frozenset[str] = frozenset()
     """The faults that should hit every server in turn, named as in `asked`."""
-    untimed: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
-    """The kinds that take nodes away, and whose timing the user has left open, each with the user's targets.
-    A run may add such faults, to test a promise of availability."""
-    turns: Sequence[Turn] = ()
-    """The faults of a plan with `until`. `generator` has only the first."""
 
     @property
     def kinds(self) -> frozenset[str]:
@@ -510,8 +516,7 @@ class Test:
     script: Script | None = None
     """The operations and faults to replay. With None, the generators draw them."""
     long_fault_seconds: float = 0.0
-    """The length of a fault that the run may add if its own were too brief for the workload. It is 0 if the
-    user has asked for a shorter run or for shorter faults."""
+    """How long a fault must last for the workload. It is 0 if the user has given the faults' times."""
     collects_evidence: bool = True
     """False for a stored run whose release did not collect the evidence for a pass."""
     known_symptoms: frozenset[str] = frozenset()

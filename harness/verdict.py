@@ -54,6 +54,10 @@ UNSURVIVED_NODES_FROM = "nothing promised of nodes from"
 RECOVERY_EXEMPT_FROM = "recovery exempt from"
 """The key in `Verdict.details` for the time, in seconds, of the fault behind `Verdict.recovery_exempt`."""
 
+OVERTIME = "overtime"
+"""The key in `Verdict.details` for the sentence of a run whose faults went past its time limit."""
+NO_TAKEOVER = "no-takeover"
+"""The code of the doubt of a run in which a required takeover did not come."""
 TAKEOVER_WAIT = "waited in vain for a takeover"
 """The key in `Verdict.details` for the seconds of the longest loss of replicas, in a run without takeover."""
 

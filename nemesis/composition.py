@@ -3,24 +3,25 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from random import Random
 from typing import Any
 
 from msgspec import structs
 
 from splitbrain.harness import generator as gen
 from splitbrain.harness.faults.kinds import get_fault_kind
-from splitbrain.harness.faults.plan import Place
+from splitbrain.harness.faults.plan import FaultOption, Place
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.generator.core import get_own_key
 from splitbrain.harness.systems import ABILITIES
-from splitbrain.harness.test import Environment, Nemesis, Package
+from splitbrain.harness.test import Environment, FaultSeries, Nemesis, Package
 from splitbrain.harness.worlds import CAPABILITIES, InjectionError
 from splitbrain.nemesis import values
 from splitbrain.nemesis.factory import Factory
 from splitbrain.nemesis.moments import repeat_at_moment
 from splitbrain.nemesis.option_tracks import schedule_packages
-from splitbrain.nemesis.redraw import build_package_with_fallback_schedules
-from splitbrain.nemesis.schedule import FaultTiming
+from splitbrain.nemesis.schedule import DurationPreservingSchedule, FaultTiming, list_operations
 
 RUN_CAPABILITIES = {
     "upgrade": "upgrade anything: say to what, --upgrade-to=PROGRAM or --upgrade-to=NAME=VALUE"
@@ -37,9 +38,16 @@ def build_seeded_package(
 
     Raises UnknownTarget if `timing` names a target that the nemesis does not have.
     """
-    return build_package_with_fallback_schedules(
-        lambda own, random: factory(nodes, own, random, capabilities), timing, f"{seed}/nemesis/{name}"
-    )
+    stream, cycled = f"{seed}/nemesis/{name}", replace(timing, is_cycled=True, short_reigns=False)
+    package = factory(nodes, timing, Random(stream), capabilities)
+    if timing.duration and isinstance(package.generator, list):
+        package = replace(package, generator=DurationPreservingSchedule(gen.to_generator(package.generator)))
+
+    def draw(number: int) -> list[Operation]:
+        return list_operations(factory(nodes, cycled, Random(f"{stream}/{number}"), capabilities).generator)
+
+    [kind], fault = package.kinds, FaultOption(name, variants=timing.targets)
+    return replace(package, series=[FaultSeries(kind, kind, get_fault_kind(kind), fault, draw)])
 
 
 def describe_missing_capabilities(missing: frozenset[str], forbidden: Mapping[str, str]) -> str:
@@ -82,7 +90,7 @@ def compose(
             package.safety_only or get_fault_kind(package.name).safety_only for package in packages
         ),
         skipped=skipped,
-        spare={kind: spare for package in packages for kind, spare in package.spare.items()},
+        series=[one for package in packages for one in package.series],
     )
     return schedule_packages(whole, packages, moment)
 

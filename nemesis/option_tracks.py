@@ -11,7 +11,7 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness.faults.kinds import get_fault_kind
 from splitbrain.harness.faults.plan import NemesisError, Place, PlannedFault
 from splitbrain.harness.faults.plan_text import parse_place
-from splitbrain.harness.test import FallbackFaults, Package
+from splitbrain.harness.test import Package
 from splitbrain.nemesis import moments
 from splitbrain.nemesis.aiming import AimedFault, PlanNemesis
 from splitbrain.nemesis.tracks import Track, TriggeredSchedule, schedule_tracks
@@ -31,7 +31,7 @@ def schedule_packages(whole: Package, parts: Sequence[Package], moment: Place | 
         )
     tracks: list[Track] = []
     aimed: dict[str, AimedFault] = {}
-    spare = dict(whole.spare)
+    series = {one.key: one for one in whole.series}
     for part, is_action in zip(parts, actions, strict=True):
         trigger = place and moments.build_trigger(place, is_action, actions)
         for track in _list_tracks(part):
@@ -40,16 +40,17 @@ def schedule_packages(whole: Package, parts: Sequence[Package], moment: Place | 
                 fault = PlannedFault(part.name, trigger=trigger)
                 aimed[track.key] = one = AimedFault(fault, whole.nemesis, track.key, lengthens_run=True)
                 track = structs.replace(track, find_watch=one.find_watch)
+                if track.key in series:  # without a timeout, it would wait in vain alone
+                    may_repeat = trigger.timeout is not None
+                    series[track.key] = replace(
+                        series[track.key], find_watch=one.find_watch, may_repeat=may_repeat
+                    )
             tracks.append(track)
-            if track.kind in spare and trigger and trigger.timeout is None:
-                del spare[track.kind]  # alone, it would wait in vain
-            elif track.kind in spare:
-                spare[track.kind] = _build_fallback(track, spare[track.kind])
     return replace(
         whole,
         nemesis=PlanNemesis(whole.nemesis, aimed) if aimed else whole.nemesis,
         generator=schedule_tracks(tracks, shuffles_ties=True) if tracks else gen.EXHAUSTED,
-        spare=spare,
+        series=[*series.values()],
     )
 
 
@@ -58,13 +59,3 @@ def _list_tracks(part: Package) -> Sequence[Track]:
         return part.generator.tracks
     kind = min(part.kinds, default=part.name)
     return [Track(gen.to_generator(part.generator), key=kind, kind=kind)]
-
-
-def _build_fallback(track: Track, spare: FallbackFaults) -> FallbackFaults:
-    def draw(attempt: int, begin_ns: int) -> TriggeredSchedule:
-        drawn = gen.to_generator(spare.draw(attempt, begin_ns))
-        if isinstance(drawn, TriggeredSchedule):
-            drawn = drawn.tracks[0].source
-        return schedule_tracks([structs.replace(track, source=drawn)])
-
-    return FallbackFaults(draw, spare.seconds)

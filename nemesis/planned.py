@@ -1,15 +1,10 @@
-"""Checks a plan's faults against a run, and gives each a schedule of its own (`nemesis.tracks`).
-
-Faults with `until` take turns, and the last one ends the run's faults early. An optional one is left out
-after a fault that lasted its whole `duration`. `harness.run.absences` decides when each ends.
-"""
+"""Checks a plan's faults against a run, and gives each a schedule of its own (`nemesis.tracks`)."""
 
 from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import partial
 
 from msgspec import structs
 
@@ -30,17 +25,17 @@ from splitbrain.harness.faults.plan import (
     is_role_or_position,
 )
 from splitbrain.harness.generator import Generator, nanoseconds
-from splitbrain.harness.test import FallbackFaults, Package, Turn
+from splitbrain.harness.test import FaultSeries, Package
 from splitbrain.nemesis.aiming import AimedFault, PlanNemesis
 from splitbrain.nemesis.composition import compose
 from splitbrain.nemesis.moments import build_trigger
-from splitbrain.nemesis.redraw import SPARE_TURN_SECONDS
 from splitbrain.nemesis.schedule import (
     CONSTANT,
     LEAD_IN,
     SEVERAL_DATACENTERS,
     DurationPreservingSchedule,
     FaultTiming,
+    list_operations,
 )
 from splitbrain.nemesis.sequences import ROLLING, SEQUENCES, STRAGGLER
 from splitbrain.nemesis.tracks import Track, schedule_tracks
@@ -57,8 +52,8 @@ class ScheduledFault:
     position: int
     fault: PlannedFault
     package: Package
-    redraw: Callable[[int], Package]
-    """Builds the package again, from the random stream with this number."""
+    redraw: Callable[[int, bool], Package]
+    """Builds the package again, from the random stream with this number, and with `FaultTiming.is_cycled`."""
 
 
 def compute_min_plan_seconds(plan: FaultPlan, fault_seconds: float = 0.0) -> float:
@@ -164,7 +159,7 @@ def compose_tracks(
 ) -> Package:
     """Combine the faults, which are in the order of their healing, into one package."""
     whole = compose([*{one.package.kinds: one.package for one in scheduled}.values()], name=name, skipped={})
-    tracks, turns, aimed, spare = [], [], {}, {}
+    tracks, aimed, series = [], {}, []
     faults = _inherit_moment(plan, [one.fault for one in scheduled])
     for one, fault in sorted(zip(scheduled, faults, strict=True), key=lambda pair: pair[0].position):
         label = fault.get_label(one.package.name, one.position)
@@ -182,19 +177,15 @@ def compose_tracks(
             is_exact=_is_exact(fault),
         )
         tracks.append(_build_track(one, aimed[label]))
-        if fault.until:
-            turns.append(Turn(fault, partial(_schedule_turn, tracks[-1])))
-        elif fault.trigger == Trigger() and not fault.times:
-            spare[label] = _build_fallback(tracks[-1], fault)
+        series.append(_build_series(one, aimed[label]))
     required = [frozenset({label}) for label, one in aimed.items() if not one.fault.is_optional]
     return replace(
         whole,
         capabilities=whole.capabilities.union(*(one.package.capabilities for one in scheduled)),
         nemesis=PlanNemesis(whole.nemesis, aimed),
-        generator=schedule_tracks(tracks[:1] if turns else tracks),
-        turns=tuple(turns),
+        generator=schedule_tracks(tracks),
         asked=(*required, *[frozenset(aimed)] * (len(required) < len(aimed))),
-        spare=spare,
+        series=series,
         rotations=frozenset(label for label, one in aimed.items() if is_rotation(one.fault)),
         skipped={
             **skipped,
@@ -210,7 +201,7 @@ def is_rotation(fault: PlannedFault) -> bool:
 
 def _build_track(scheduled: ScheduledFault, aimed: AimedFault) -> Track:
     def draw_round(number: int) -> Generator:
-        package = scheduled.redraw(number) if number else scheduled.package
+        package = scheduled.redraw(number, False) if number else scheduled.package
         source = package.generator
         if isinstance(source, list):
             source = [
@@ -235,17 +226,40 @@ def _build_track(scheduled: ScheduledFault, aimed: AimedFault) -> Track:
     )
 
 
-def _schedule_turn(track: Track, now_ns: int) -> Generator:
-    return schedule_tracks([structs.replace(track, late_ns=now_ns + nanoseconds(track.trigger.start or 0))])
+def _build_series(scheduled: ScheduledFault, aimed: AimedFault) -> FaultSeries:
+    def draw(number: int) -> list[gen.Operation]:
+        return [*map(aimed.name_victims, list_operations(scheduled.redraw(number, True).generator))]
+
+    fault, [kind] = aimed.fault, scheduled.package.kinds
+    return FaultSeries(
+        aimed.label,
+        aimed.label,
+        get_fault_kind(kind),
+        fault,
+        draw,
+        may_repeat=fault.trigger == Trigger() and not fault.times,
+        find_watch=aimed.find_watch,
+    )
 
 
-def _build_fallback(track: Track, fault: PlannedFault) -> FallbackFaults:
-    def draw(attempt: int, begin_ns: int) -> Generator:
-        assert track.draw_round is not None
-        again = structs.replace(track, source=track.draw_round(attempt + 1), late_ns=begin_ns)
-        return schedule_tracks([again])
+def assign_timings(plan: FaultPlan, series: Sequence[FaultSeries], *, is_drawn: bool) -> list[FaultSeries]:
+    """Return the series, each with who times it. `is_drawn` says that the seed draws the plan's times."""
+    overlaps = bool(plan.moment or plan.images or (is_drawn and plan.mixture)) or any(
+        _is_sequence(fault) or fault.trigger.at or fault.trigger.during or fault.is_irregular
+        for fault in plan.faults
+    )
 
-    return FallbackFaults(draw, 2.25 * max(SPARE_TURN_SECONDS, fault.every or fault.duration or 0))
+    def assign(one: FaultSeries) -> FaultSeries:
+        fault, has_run_times = one.fault, plan.interval or plan.duration
+        if fault.until:
+            return replace(one, timing="until")
+        adds = one.has_alternatives and one.kind.isolates_nodes
+        one = replace(one, may_test_availability=adds and not (has_run_times or plan.moment or plan.images))
+        if overlaps or CONSTANT in fault.variants:
+            return replace(one, timing="overlapping")
+        return replace(one, timing="given" if has_run_times or plan.mixture or _is_exact(fault) else "open")
+
+    return [*map(assign, series)]
 
 
 def _inherit_moment(plan: FaultPlan, faults: Sequence[PlannedFault]) -> list[PlannedFault]:

@@ -17,7 +17,7 @@ from random import Random
 import msgspec
 from msgspec.structs import replace
 
-from splitbrain.harness.faults.kinds import CLOCK, MAINTENANCE, MEMBERSHIP, UPGRADE, FaultKind, get_fault_kind
+from splitbrain.harness.faults.kinds import CLOCK, MAINTENANCE, MEMBERSHIP, UPGRADE, get_fault_kind
 from splitbrain.harness.faults.plan import FaultOption, FaultPlan, Place, PlannedFault, Trigger
 from splitbrain.harness.faults.plan_text import parse_plan
 from splitbrain.nemesis.named_plans import (
@@ -186,7 +186,7 @@ class PlanSampler:
     def draw_timing(self, kinds: Sequence[str], row: NamedPlan, extra_gap: float = 0) -> tuple[float, float]:
         """Return an interval and a duration in seconds, for faults of these kinds in one run."""
         duration, known = self._draw_duration(row.durations), [*map(get_fault_kind, kinds)]
-        usual = QUIET[:4] if any(map(needs_restart, known)) else SHORT_QUIET
+        usual = QUIET[:4] if any(kind.needs_restart for kind in known) else SHORT_QUIET
         gap = self._random.choice(row.gaps or (usual if duration in BRIEF else QUIET)) + extra_gap
         if not row.needs_spare_nodes:
             gap += duration * max(0, sum(kind.isolates_nodes for kind in known) - 1) / 2
@@ -305,10 +305,6 @@ class PlanSampler:
             changes += [replace(old, victims=(one,)) for one in ("one", *[LEADER] * self._has_leader)]
         new = self._random.choice([one for one in changes if one != old] or changes)
         return tuple(new if fault is old else fault for fault in faults)
-
-
-def needs_restart(kind: FaultKind) -> bool:
-    return kind.kills or kind.restarts != "never"
 
 
 def _round(seconds: float) -> float:

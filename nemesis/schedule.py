@@ -1,5 +1,6 @@
-"""Draws the times and targets of faults in advance, so that they depend only on the seed.
+"""Draws the targets of faults, and the times of those that the run's cycle does not time.
 
+The times depend only on the seed. They serve the simulator, `swarm`, `--interval` and `--fault-duration`.
 After a short lead-in, the run is divided into turns. Each turn has a fault and then a quiet period, of about
 5 to 10 seconds each. A run has at least two turns. If there is time, a fault outlasts an election
 (`System.get_fault_duration_seconds`), because clients are not served, and nothing is tested, until there is a
@@ -18,6 +19,7 @@ With short reigns, each leader is hit soon after its election, before it can fin
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from random import Random
@@ -25,9 +27,17 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness.faults.kinds import FaultRecord, get_fault_kind
+from splitbrain.harness.faults.kinds import FaultRecord
 from splitbrain.harness.faults.operations import is_fault_start
-from splitbrain.harness.generator import Context, Generator, Operation, Step, nanoseconds
+from splitbrain.harness.generator import (
+    Context,
+    Generator,
+    Operation,
+    Source,
+    Step,
+    nanoseconds,
+    to_generator,
+)
 from splitbrain.harness.generator.core import GeneratorWrapper
 from splitbrain.harness.history import NEMESIS, Op
 from splitbrain.harness.records.options import Roles
@@ -43,9 +53,6 @@ SEVERAL_DATACENTERS = "datacenters"
 BETWEEN = frozenset({"datacenter", "datacenter-one-way", "between"})
 """The targets that need several datacenters."""
 
-_NOT_ISOLATING = ("majorities-ring", "bridge", "one-way", "datacenter-one-way", "succession", "all")
-"""The targets under which no running node need find another one unreachable for the whole fault."""
-
 _AMONG_EQUALS = ("leader", "succession", "minority", "majority", "majorities-ring", "bridge")
 """The targets that mean nothing among unlike services, and are drawn for them only on request."""
 
@@ -58,6 +65,8 @@ SHORT_REIGNS = 1 / 4
 _SHORT_REIGN = 1.5
 """The longest time between two faults with short reigns, in seconds. It is less than an election takes, so
 each fault waits for the next leader."""
+_CYCLED_SHARE_MAX = 0.4
+"""The longest share of the time limit that a fault lasts without a reason."""
 _LATEST_START, _LATEST_STOP = 0.15, 0.97
 """The latest start and stop of a fault, as shares of its turn. They leave a gap between two faults."""
 
@@ -97,21 +106,13 @@ class FaultTiming:
     """For a fault that arms itself at a call or a function, the text of the plan's place, if it has one."""
     roles: Roles = field(default_factory=Roles)
     """The services of an application, whose names are targets too."""
+    is_cycled: bool = False
+    """Whether the run's cycle decides when faults start. A schedule without the user's times then has each
+    target once, at time 0."""
 
 
 class UnknownTarget(Exception):
     """The error for a target name that a nemesis does not have. The message lists the valid targets."""
-
-
-class PostponedSchedule(GeneratorWrapper, frozen=True):
-    """A wrapper that delays a fault schedule by `late` nanoseconds."""
-
-    late: int = 0
-    """Nanoseconds."""
-
-    def op(self, context: Context) -> Step:
-        step = compute_delayed_step(self.source, context, self.late)
-        return (step[0], PostponedSchedule(step[1], self.late)) if isinstance(step, tuple) else step
 
 
 class DurationPreservingSchedule(GeneratorWrapper, frozen=True):
@@ -167,6 +168,21 @@ def compute_min_seconds_per_fault(fault_seconds: float) -> float:
     return fault_seconds / (_LATEST_STOP - _LATEST_START)
 
 
+def compute_min_time_limit(fault_seconds: float) -> float:
+    """Return the shortest main phase, in whole seconds, whose two turns fit a fault of this length."""
+    seconds = LEAD_IN + 2 * compute_min_seconds_per_fault(fault_seconds)
+    return float(math.ceil(seconds)) if fault_seconds else 0.0
+
+
+def list_operations(schedule: Source) -> list[Operation]:
+    """Return all operations of a drawn schedule."""
+    operations, rest = [], to_generator(schedule)
+    while isinstance(step := rest.op(Context.initial(0)), tuple):
+        operations.append(step[0])
+        rest = step[1]
+    return operations
+
+
 def vary_timing(timing: FaultTiming, random: Random) -> FaultTiming:
     """Return a randomly varied copy of `timing`, so that simulated runs try both short and long faults.
 
@@ -211,6 +227,12 @@ def schedule_faults(
     if timing.periods:
         exact = zip(_draw_targets(targets, len(timing.periods), random, always), timing.periods, strict=True)
         return [operation for target, period in exact for operation in _build_fault(name, target, *period)]
+    if timing.is_cycled and not (timing.interval or timing.duration):
+        length = min(timing.fault_seconds or timing.period / 2, _CYCLED_SHARE_MAX * timing.time_limit)
+        first = min(max(length, always_seconds), 2 * length)
+        order = sorted(random.sample(targets, len(targets)), key=lambda target: target != always)
+        faults = (_build_fault(name, target, 0, first if target == always else length) for target in order)
+        return [operation for fault in faults for operation in fault]
     lead_in = min(LEAD_IN, timing.time_limit / 10)
     least_seconds = max(timing.fault_seconds, timing.long_fault_seconds)
     least_period = compute_min_seconds_per_fault(least_seconds)
@@ -228,8 +250,6 @@ def schedule_faults(
     brief = min(period, timing.period) if timing.long_fault_seconds else period
     schedule: list[Operation] = []
     drawn = _draw_targets(targets, len(turns), random, always)
-    if timing.long_fault_seconds and not timing.duration and get_fault_kind(name).isolates_nodes:
-        _isolate_node_in_long_turn(drawn, targets, always)
     for own, (turn, target) in enumerate(zip(turns, drawn, strict=True)):
         latest_stop = lead_in + (turn + _LATEST_STOP) * period
         if timing.duration:
@@ -248,21 +268,6 @@ def _build_fault(name: str, target: Any, start: float, stop: float) -> list[Oper
         Operation(f"start-{name}", target, time=nanoseconds(start)),
         Operation(f"stop-{name}", time=nanoseconds(stop)),
     ]
-
-
-def _isolate_node_in_long_turn(drawn: list[Any], targets: Sequence[Any], always: Any) -> None:
-    """Change `drawn` so that a long fault tests failure detection, if `targets` allow that.
-
-    The long turns are the last but one, and every second one before it.
-    """
-    isolating = [target for target in targets if target not in _NOT_ISOLATING]
-    if len(drawn) < 2 or not isolating or any(target in isolating for target in drawn[-2::-2]):
-        return
-    turn = next((turn for turn, target in enumerate(drawn) if target in isolating), None)
-    if turn is None:
-        turn = drawn.index(always) if always in drawn else -2
-        drawn[turn] = isolating[0]
-    drawn[-2], drawn[turn] = drawn[turn], drawn[-2]
 
 
 def select_targets(targets: Sequence[Any], names: Sequence[str]) -> Sequence[Any]:

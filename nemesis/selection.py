@@ -9,7 +9,7 @@ from random import Random
 
 from msgspec import structs
 
-from splitbrain.harness.faults.kinds import KINDS, STALLED_DISK, get_fault_kind
+from splitbrain.harness.faults.kinds import STALLED_DISK, get_fault_kind
 from splitbrain.harness.faults.plan import FaultOption, FaultPlan, InvalidFault, NemesisError, PlannedFault
 from splitbrain.harness.faults.plan_text import format_place, format_plan, parse_plan
 from splitbrain.harness.faults.survival import Survival
@@ -29,6 +29,7 @@ from splitbrain.nemesis.disk import STALLED
 from splitbrain.nemesis.factory import Factory
 from splitbrain.nemesis.planned import (
     ScheduledFault,
+    assign_timings,
     compose_tracks,
     compute_own_timing,
     describe_services,
@@ -83,7 +84,8 @@ def build_package(
             from_record=from_record,
             forbidden=forbidden,
         )
-        return replace(live, name=name, capabilities=live.capabilities | {DISK_JOURNAL}, untimed={})
+        series = assign_timings(plan, live.series, is_drawn=False)
+        return replace(live, name=name, capabilities=live.capabilities | {DISK_JOURNAL}, series=series)
     if nodes < 2:
         capabilities -= _LINK_CAPABILITIES
     if plan.is_empty:
@@ -126,10 +128,11 @@ def build_package(
         )
         own = compute_own_timing(plan, fault, own)
 
-        def draw(number: int) -> Package:
+        def draw(number: int, is_cycled: bool = False) -> Package:
             if is_plain:
                 return build_seeded_package(fault.kind, factory, nodes, own, seed, capabilities)
-            return factory(nodes, own, Random(f"{seed}/fault/{position}/{number}"), capabilities)
+            random = Random(f"{seed}/fault/{position}/{number}")
+            return factory(nodes, replace(own, is_cycled=is_cycled), random, capabilities)
 
         try:
             return ScheduledFault(position, fault, draw(0), draw)
@@ -160,12 +163,18 @@ def build_package(
             raise InvalidFault(one.position, "kind", f"{kind}: {skipped[kind]}; change the fault or the run")
     if skipped and not plan.mixture:
         raise NemesisError("; ".join(f"{kind}: {why}" for kind, why in skipped.items()))
-    untimed = _list_untimed_targets(given, {one.fault.kind for one in chosen})
-    if not is_plain:
-        return replace(compose_tracks(plan, chosen, name=name, skipped=in_part), untimed=untimed)
-    whole = compose([one.package for one in chosen], name=name, skipped=skipped | in_part, moment=plan.moment)
-    rotations = frozenset(one.fault.kind for one in chosen if is_rotation(one.fault))
-    return replace(whole, rotations=rotations, untimed=untimed)
+    if is_plain:
+        packages = [one.package for one in chosen]
+        whole = compose(packages, name=name, skipped=skipped | in_part, moment=plan.moment)
+        rotations = frozenset(one.fault.kind for one in chosen if is_rotation(one.fault))
+        whole = replace(whole, rotations=rotations)
+    else:
+        whole = compose_tracks(plan, chosen, name=name, skipped=in_part)
+    return replace(
+        whole,
+        series=assign_timings(plan, whole.series, is_drawn=not timing.fault_seconds),
+        has_overlaps=len(chosen) > max(1, len(taking_turns)),
+    )
 
 
 def _suggest_milder_kind(kind: str, capabilities: frozenset[str]) -> str:
@@ -173,18 +182,6 @@ def _suggest_milder_kind(kind: str, capabilities: frozenset[str]) -> str:
     if milder is None or not milder.needs <= capabilities:
         return ""
     return f"; {milder.name} works here, but leaves the disks alone"
-
-
-def _list_untimed_targets(plan: FaultPlan, kinds: set[str]) -> dict[str, tuple[str, ...]]:
-    """Return the value of `Package.untimed` for a plan of which these kinds can run."""
-    if plan.interval or plan.duration or plan.moment:
-        return {}
-    options = [fault for fault in plan.faults if isinstance(fault, FaultOption)]
-    return {
-        kind: tuple(word for fault in options if fault.kind == kind for word in fault.words)
-        for kind in sorted(kinds & KINDS.keys())
-        if KINDS[kind].isolates_nodes and (plan.mixture or any(fault.kind == kind for fault in options))
-    }
 
 
 def _should_take_turns(fault: PlannedFault) -> bool:

@@ -5,7 +5,8 @@ node, so a test fits any cluster. A user may also name one node, and a scenario 
 `{"nodes": [...]}` of a recorded fault.
 
 `leader` waits briefly for a leader, and `next-leader` first waits briefly for the present one to step down.
-If there is no leader, or the target's nodes are dead, another node is hit, and the history records that.
+If no leader is known, each replica is hit in turn. If the target's nodes are dead, another node is hit. The
+history records both.
 A node that does not claim to survive the fault (`Environment.spared`) is hit only if it is named.
 The same holds for a third-party service under `AIMED_KINDS`.
 """
@@ -17,13 +18,14 @@ import math
 import re
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
+from random import Random
 from typing import Any
 
 from splitbrain.harness.faults.kinds import get_fault_kind
 from splitbrain.harness.faults.survival import AIMED_KINDS, Survival
-from splitbrain.harness.systems import Options, System
+from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.addresses import explain_fixed_addresses
-from splitbrain.harness.systems.declared import list_third_party_nodes
+from splitbrain.harness.systems.declared import list_replicated_nodes, list_third_party_nodes, names_leader
 from splitbrain.harness.test import Environment
 from splitbrain.harness.waiting import Polls
 from splitbrain.harness.worlds import InjectionError
@@ -155,13 +157,12 @@ def choose_datacenter_nodes(environment: Environment) -> Sequence[str]:
 async def _await_leader(environment: Environment) -> tuple[str, dict[str, Any]]:
     """Wait for a leader. Return its name, and extra fields to record in the history.
 
-    If no leader is known in time, return a random server instead. The extra fields then have a note that says
-    so.
+    If no leader is known in time, return the next replica instead, with a note that says so.
     """
     cluster = environment.cluster
     # An adapter without `fetch_leader_node` never names one, so waiting would only shorten the fault.
-    named = getattr(type(environment.system), "fetch_leader_node", None) is not System.fetch_leader_node
-    why = "no leader was known" if named else "the adapter names no leader"
+    named = names_leader(environment.system)
+    why = "no leader was known" if named else "the system names no leader"
     try:
         async with asyncio.timeout(LEADER_TIMEOUT_SECONDS if named else 0):
             async for _ in Polls(math.inf, LEADER_POLL_SECONDS):
@@ -180,8 +181,20 @@ async def _await_leader(environment: Environment) -> tuple[str, dict[str, Any]]:
         pass
     possible = list_target_servers(environment)
     running = [node for node in possible if cluster.is_process_running(node)]
-    note = {"note": f"{why}; another node was taken"} if len(cluster.nodes) > 1 else {}
-    return environment.random.choice(running or possible), note
+    replicas = [*filter(list_replicated_nodes(environment.options).__contains__, running)]
+    node = environment.active.get_shared(_Rotation).take(replicas or running or possible, environment.random)
+    return node, {"note": f"{why}; the next replica was taken"} if len(cluster.nodes) > 1 else {}
+
+
+class _Rotation(list[str]):
+    """The nodes that have stood in for an unknown leader, the latest last."""
+
+    def take(self, nodes: Sequence[str], random: Random) -> str:
+        """Return the node that has waited longest for its turn."""
+        fresh = [node for node in nodes if node not in self]
+        node = random.choice(fresh) if fresh else min(nodes, key=self.index)
+        self[:] = [*(other for other in self if other != node), node]
+        return node
 
 
 async def _await_leader_loss(environment: Environment) -> None:

@@ -7,12 +7,12 @@ from collections.abc import Sequence
 import msgspec
 from msgspec.structs import replace
 
-from splitbrain.checkers._invariant.run import TRICKLE, Polls, Run
+from splitbrain.checkers._invariant.run import TRICKLE, Poll, Polls, Run
 from splitbrain.checkers._invariant.violations import list_unfinished_work
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Step
 from splitbrain.harness.generator.core import fill_in_process_and_time
-from splitbrain.harness.history import Op
+from splitbrain.harness.history import History, Op
 
 _COUNT_PAUSE_NS = gen.nanoseconds(0.5)
 _COUNT_PAUSE_FACTOR = 4
@@ -91,3 +91,24 @@ class Overtime(msgspec.Struct, frozen=True):
         is_done = not (is_unclear or list_unfinished_work(self.run, polls, are_final=True))
         pause_ns = 0 if self.turn % len(self.steps) else _TRICKLE_PAUSE_NS
         return replace(self, polls=polls, is_done=is_done, is_busy=False, next_ns=event.time + pause_ns)
+
+
+def has_work_moved(history: History, since_ns: int) -> bool:
+    """Return whether each check that was made since that time shows progress, or has nothing to wait for."""
+    run, first, last = Run(history), dict[str, Poll | None](), Polls()
+    for invoke, completion in history.pairs():
+        if invoke.f == "check" and invoke.time >= since_ns and completion is not None:
+            last = last.add(invoke, completion)
+            key = str(invoke.key)
+            first[key] = first.get(key) or last.latest.get(key)
+    return all(one and _shows_progress(run, one, last.latest[key], since_ns) for key, one in first.items())
+
+
+def _shows_progress(run: Run, first: Poll, last: Poll, since_ns: int) -> bool:
+    sent = run.select(last.query)
+    recent = [key for key, one in sent.items() if one.effect == "ok" and one.invoke.time >= since_ns]
+    if last.query.expect == "growth":
+        return (last.result.count or 0) > (first.result.count or 0) or (bool(sent) and not recent)
+    listed, earlier = set[int]().union(*last.result.ids), set[int]().union(*first.result.ids)
+    is_up_to_date = not recent and listed.issuperset(run.list_living_ids(last.query))
+    return bool(listed - earlier) or not listed.isdisjoint(recent) or is_up_to_date

@@ -56,7 +56,7 @@ from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.harness.worlds.cluster import OperationFollowingCluster
 from splitbrain.workloads._checkers import build_common_checkers
 from splitbrain.workloads._invariant_deletions import Deletions
-from splitbrain.workloads._invariant_polls import CountWatch, Overtime
+from splitbrain.workloads._invariant_polls import CountWatch, Overtime, has_work_moved
 
 BACKLOG_SECONDS = 60.0
 """For how long results may keep changing, in addition to `within`."""
@@ -156,6 +156,14 @@ class InvariantWorkload(Workload):
             return None
         checks = [_build_check(invariant, name, [*invariant.checks], "early") for name in counts]
         return CountWatch(checks, gen.nanoseconds(test.time_limit))
+
+    def list_progress_checks(self, test: Test) -> Sequence[Operation]:
+        """Return the checks that show whether work gets done."""
+        checks = _build_round(test, "early")
+        return [one for one in checks if one.value["expect"] in ("exactly once", "at least once", "growth")]
+
+    def has_work_moved(self, history: History, since_ns: int) -> bool:
+        return has_work_moved(history, since_ns)
 
     def build_wait_for_skew(self, test: Test, history: History, seconds: float) -> Source:
         """Return more checks, if work is missing that the nodes' clocks can delay by `seconds`."""

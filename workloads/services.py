@@ -242,7 +242,7 @@ def may_lose_instances_late(test: Test) -> bool:
     A run then repeats the kinds of fault that have missed, and those with unknown victims may replace nodes.
     """
     nemesis = test.nemesis
-    return bool(nemesis.spare) and not all(get_fault_kind(kind).victims_known for kind in nemesis.kinds)
+    return bool(nemesis.series) and not all(get_fault_kind(kind).victims_known for kind in nemesis.kinds)
 
 
 def get_discovery_bound_seconds(test: Test) -> float:

@@ -39,7 +39,7 @@ _UNDER_WAY_NS = 500_000_000
 _LATEST_ATTEMPTS = 10
 """How many attempts in a row show that the hosts serve again."""
 _REFERENCE_MIN = 20
-_CONTENDED = ("acquire", "release", "renew", "dequeue", "poll", "pop", "delete-min")
+CONTENDED = ("acquire", "release", "renew", "dequeue", "poll", "pop", "delete-min")
 """The functions that a healthy node may refuse without a code, as while a lost client holds the lock."""
 
 
@@ -212,7 +212,7 @@ def _find_onset_ns(series_ns: NDArray[np.int64], served_ns: NDArray[np.int64]) -
 def _select_requests(history: History, attempts: Attempts) -> Attempts:
     if "submit" in history.fs:  # an application's checks may query the lost service itself
         return attempts.take(history.operations.f[attempts.row] == history.fs.index("submit"))
-    contended = attempts.of_operations(_CONTENDED)
+    contended = attempts.of_operations(CONTENDED)
     return attempts.take(~np.isin(attempts.row, contended.row[contended.has_code(ErrorCode.REFUSED)]))
 
 

@@ -216,7 +216,6 @@ def build_aimed_run(recording: Recording, point: Point) -> tuple[Run, AimedCrash
         generator=schedule_tracks(tracks),
         core=None,
         asked=(),
-        spare={},
-        untimed={},
+        series=(),
     )
     return Run(record, replace(test, nemesis=package), assembly.create_configured_world(record)), nemesis

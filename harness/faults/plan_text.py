@@ -121,8 +121,9 @@ def list_own_kinds(nemesis: str) -> list[str]:
 
 
 def measure_time_limit(nemesis: str, time_limit: float, heal_ns: int | None) -> float:
-    """Return a run's time limit. With `until`, that is only a bound, so return how long the faults took."""
-    return heal_ns // 1e9 + 2 if heal_ns and has_turns(nemesis) else time_limit
+    """Return a run's time limit, or how long its faults took if they went past it or had `until`."""
+    is_measured = heal_ns and (heal_ns / 1e9 > time_limit + 1 or has_turns(nemesis))
+    return (heal_ns or 0) // 1e9 + 2 if is_measured else time_limit
 
 
 def has_turns(nemesis: str) -> bool:

@@ -376,4 +376,4 @@ def validate(source: Source) -> Generator:
     The result raises GeneratorError if the source breaks a rule or raises an exception. The docstring of
     `splitbrain.generator` lists the rules. The run loop validates every generator.
     """
-    return _ValidatingGenerator(to_generator(source))
+    return source if isinstance(source, _ValidatingGenerator) else _ValidatingGenerator(to_generator(source))

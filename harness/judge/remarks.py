@@ -36,7 +36,7 @@ def note_untested_durability(history: History, terms: Terms, verdict: Verdict) -
             seconds = f"{exemption.window_seconds:g} s"
             note = (
                 f"The run did not test durability: no write was older than `loses` ({seconds}) at the next "
-                f"{exemption.after}. Let the clients write for more than {seconds} before the first fault."
+                f"{exemption.after}. Without your times for it, that fault would wait for such a write."
             )
             untested = [*collect_sentences([verdict], UNTESTED), note]
             verdict = replace(verdict, details={**verdict.details, UNTESTED: untested})

@@ -265,15 +265,14 @@ class RunOptions:
         group="faults",
     )
     interval: float | None = _declare(
-        "seconds from one fault to the next (default: about 15, or longer if the system needs it; in the "
-        "simulator, the seed draws it)",
+        "seconds from one fault to the next (default: until the system has recovered)",
         parse=parse_seconds,
         metavar="SECONDS",
         group="faults",
     )
     fault_duration: float | None = _declare(
         "seconds that a fault lasts on average; each then starts at a random time of its interval, so "
-        "different kinds overlap in part (default: long enough for a failover, if the interval allows)",
+        "different kinds overlap in part (default: until the system has reacted)",
         parse=parse_seconds,
         metavar="SECONDS",
         group="faults",
@@ -313,7 +312,8 @@ class RunOptions:
         group="workload",
     )
     time_limit: float | None = _declare(
-        "how long clients and faults run, in seconds or as in 2min (default: the workload's)",
+        "how long clients and faults run, in seconds or as in 2min; a fault that needs longer extends it "
+        "(default: the workload's)",
         parse=parse_seconds,
         metavar="SECONDS",
         group="workload",

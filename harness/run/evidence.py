@@ -184,7 +184,8 @@ def choose_long_fault(test: Test, faults: History) -> Operation | None:
 
     Overlapping faults of several kinds often leave no failure that is long enough to test its detection.
     """
-    for requirement in list_requirements(test) if test.long_fault_seconds and test.script is None else ():
+    is_untimed = all(series.has_alternatives or series.timing == "open" for series in test.nemesis.series)
+    for requirement in list_requirements(test) if test.long_fault_seconds and is_untimed else ():
         if isinstance(requirement, FailureOutlastsBound) and (
             start := requirement.find_fault_to_prolong(faults)
         ):

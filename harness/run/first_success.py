@@ -25,7 +25,7 @@ WAIT_SECONDS_MAX = 60.0
 """The longest wait. A run with a shorter time limit waits only that long."""
 _BASELINE_ATTEMPTS = 24
 """With fewer attempts before the faults, a node is allowed more errors after them."""
-_BASELINE_WAIT_NS = 3_000_000_000
+_BASELINE_WAIT_NS = 4_000_000_000
 
 
 @runtime_checkable
@@ -33,12 +33,35 @@ class _MovableSchedule(Protocol):
     def find_movable_start_ns(self) -> int | None: ...
 
 
+def compute_longest_wait_ns(test: Test) -> int:
+    return nanoseconds(min(test.time_limit, WAIT_SECONDS_MAX))
+
+
+def is_ready_for_faults(test: Test, driver: PhaseDriver, due_ns: int) -> bool:
+    """Return whether the first fault, which was due at that time, has something to break."""
+    if not (counts := driver.recorder.counts):  # some workloads send requests only after the faults
+        return True
+    if not any(count["ok"] for count in counts.values()):
+        return False
+    nodes = {test.get_node_of_thread(thread) for thread in range(test.concurrency)}
+    if len(nodes) == 1 or not get_profile(test.workload).drives_application:
+        return True
+    attempts = Counter(op.node for op in driver.earliest)
+    has_baseline = all(attempts[node] >= _BASELINE_ATTEMPTS for node in nodes)
+    return has_baseline or driver.now() >= due_ns + _BASELINE_WAIT_NS
+
+
+def postpone(faults: Source, delay_ns: int) -> Generator:
+    """Return the schedule with all its times later by `delay_ns`."""
+    return _DelayedFaults(to_generator(faults), lambda now_ns: delay_ns, delay_ns)
+
+
 class FirstSuccessWait:
     """The delay of one run's faults."""
 
     def __init__(self, test: Test, driver: PhaseDriver) -> None:
         self._test, self._driver = test, driver
-        self._longest_ns = nanoseconds(min(test.time_limit, WAIT_SECONDS_MAX))
+        self._longest_ns = compute_longest_wait_ns(test)
         self._due_ns = 0
         self._planned_ns: int | None = None
         """During the wait, the time in the schedule at which the faults stand still."""
@@ -59,9 +82,9 @@ class FirstSuccessWait:
             return self._delay_ns or 0
         counts, interpreter = self._driver.recorder.counts, self._driver.interpreter
         has_success = any(count["ok"] for count in counts.values())
-        is_ready = has_success and (now_ns >= self._due_ns + _BASELINE_WAIT_NS or self._has_baseline())
+        is_ready = is_ready_for_faults(self._test, self._driver, self._due_ns)
         if self._planned_ns is None:
-            if is_ready or not counts:  # some workloads send requests only after the faults
+            if is_ready:
                 self._delay_ns = 0
                 return 0
             self._planned_ns = self._due_ns if has_success else 0
@@ -70,14 +93,6 @@ class FirstSuccessWait:
             self._delay_ns = now_ns - self._planned_ns
             interpreter.move_deadline(self._delay_ns - self._longest_ns)
         return self._delay_ns
-
-    def _has_baseline(self) -> bool:
-        test = self._test
-        nodes = {test.get_node_of_thread(thread) for thread in range(test.concurrency)}
-        if len(nodes) == 1 or not get_profile(test.workload).drives_application:
-            return True
-        attempts = Counter(op.node for op in self._driver.earliest)
-        return all(attempts[node] >= _BASELINE_ATTEMPTS for node in nodes)
 
 
 class _DelayedFaults(msgspec.Struct, frozen=True):

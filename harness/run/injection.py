@@ -21,9 +21,7 @@ from splitbrain.harness.faults.operations import (
 )
 from splitbrain.harness.faults.timeline import (
     PLANNED,
-    collect_fault_names,
     find_last_heal_time_ns,
-    list_effective_faults,
     list_injected_faults,
 )
 from splitbrain.harness.generator import Operation, nanoseconds
@@ -38,9 +36,6 @@ from splitbrain.harness.worlds import InjectionError
 from splitbrain.harness.worlds.cluster import ClusterWithSlowRestarts, ClusterWithSparedServices
 from splitbrain.harness.worlds.fast_loop import convert_real_to_loop_seconds
 from splitbrain.harness.worlds.instants import VirtualTimeLoop
-
-_REPEATED_FAULTS_MAX = 20
-"""If more faults have missed, none is repeated. Each is repeated alone, so a long plan would take hours."""
 
 
 @dataclass(eq=False)
@@ -242,23 +237,9 @@ class FaultInjector:
         )
         return max([heal_ns, *restarts, *(fault.end_ns for fault in list_injected_faults(history))])
 
-    def list_ineffective_fault_kinds(self) -> list[str]:
-        """Return the types of fault, such as "partition", that were requested but never took effect.
-
-        A type is left out if it cannot be injected again, or if a second attempt could not work either. Call
-        this method after all faults are healed, when their outcomes are known.
-        """
-        history = self.build_history()
-        effective = collect_fault_names(list_effective_faults(history))
-        # A disk that the system does not use stays unused.
-        futile = collect_fault_names([one for one in list_injected_faults(history) if one.record.unwritten])
-        candidates = (
-            kinds & self._package.spare.keys() - futile
-            for kinds in self._package.asked
-            if not kinds & effective
-        )
-        missed = [min(kinds) for kinds in candidates if kinds]
-        return missed if len(missed) <= _REPEATED_FAULTS_MAX else []
+    def get_polled_leader(self) -> str | None:
+        """Return the leader that the system has last named since the latest fault began."""
+        return self._leaders.get_leader()
 
     def close(self) -> None:
         self._leaders.close()

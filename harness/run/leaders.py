@@ -56,6 +56,9 @@ class LeaderPoller:
         if not self._lasting:
             self.close()
 
+    def get_leader(self) -> str | None:
+        return None if self._must_record else self._last
+
     def take_leader_changes(self) -> list[tuple[float, str | None]]:
         """Return the leader changes seen since the previous call, as (time, new leader), and forget them."""
         changes, self._changes = self._changes, []

@@ -15,11 +15,11 @@ Theory of operation
 -------------------
     setup      open the world, start the system and wait until it serves; measure its capacity if the
                rate is open
-    main       run the clients and the nemesis for the test's time limit; the faults wait for the first
-               success
+    main       run the clients and the faults for the test's time limit; the faults wait for the first
+               success, and `harness.run.cycle` times those that have no times of their own
+    faults     run the clients with a further cycle, after a heal or a recovery; past the time limit, this
+               phase is called overtime
     heal       run the nemesis's final generator, which heals links, and resumes and restarts processes
-    redraw     run the clients with a further fault, such as a later turn or a spare one of a kind that has
-               not taken effect, and heal again
     core       if the nemesis asks for it: take a minority out again, and let the others recover without it
     recovery   run the clients until every node has responded and the system has settled, or its bound has
                passed; then for as long as the workload asks. In half of the runs, clients only read until
@@ -55,7 +55,6 @@ from splitbrain.harness.history import NEMESIS, Op
 from splitbrain.harness.records.options import map_services
 from splitbrain.harness.records.run import CUT_OFF
 from splitbrain.harness.run import capacity, dependencies
-from splitbrain.harness.run.absences import compute_longest_absence_seconds
 from splitbrain.harness.run.assertions import enable_assertions
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.disk_limits import report_disk_limits
@@ -78,6 +77,7 @@ from splitbrain.harness.run.setup_errors import iter_latest_errors
 from splitbrain.harness.run.setup_record import write_setup_record
 from splitbrain.harness.run.speed import accelerate_cluster, list_speed_problems
 from splitbrain.harness.run.startup import start_system
+from splitbrain.harness.run.turns import compute_longest_cycle_seconds
 from splitbrain.harness.store import StoreError, calls, samples
 from splitbrain.harness.store import protocol_trace as protocol
 from splitbrain.harness.store.chosen_load import record_chosen_load, record_recovery_bound
@@ -215,7 +215,7 @@ def _compute_longest_wait_seconds(test: Test) -> float:
     with suppress(Exception):  # the phase that needs the time reports a bug in these methods
         waits.append(recovery := test.system.get_max_recovery_seconds(test.options))
         waits.append(recovery + test.seconds_after_heal)
-        waits.append(compute_longest_absence_seconds(test))
+        waits.append(compute_longest_cycle_seconds(test))
         if isinstance(workload, HasLongFinalPhase):
             waits.append(workload.get_final_seconds(test))
     return max(waits)
@@ -547,7 +547,7 @@ class _TestRunner:
         if self._cuttable is not None and cutoff.has_passed():
             asyncio.get_running_loop().call_soon(self._cut_off)
         self.observer.on_event(event)
-        if event.type != "invoke" and self.phases is not None:
+        if self.phases is not None:
             self.phases.on_event(event)
             if self.phase == "main" and self.phases.driver.interpreter.has_unusable_client:
                 self.phases.stop()

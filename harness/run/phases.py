@@ -8,37 +8,37 @@ from typing import Any, Protocol, runtime_checkable
 
 from splitbrain.harness import generator as gen
 from splitbrain.harness.faults.operations import COLLECT_ASSERTIONS, is_fault_start
-from splitbrain.harness.faults.plan import PlannedFault
 from splitbrain.harness.faults.timeline import list_cluster_fault_states
 from splitbrain.harness.generator import Generator, Operation
 from splitbrain.harness.generator.core import get_own_key
 from splitbrain.harness.generator.timing import stagger_bursts
 from splitbrain.harness.history import COMPARE, NEMESIS, Op
-from splitbrain.harness.run import absences, aftermath, assertions, final_phase, lateness, replicas, rotations
+from splitbrain.harness.run import aftermath, assertions, final_phase, lateness, replicas, rotations
 from splitbrain.harness.run.client_restarts import ClientRestarts
 from splitbrain.harness.run.continuation import Continuation, ContinuationPhase
 from splitbrain.harness.run.crowding import CpuLoadMonitor
+from splitbrain.harness.run.cycle import FaultCycle, HasBackgroundWork
 from splitbrain.harness.run.driver import PhaseDriver
 from splitbrain.harness.run.evidence import (
-    choose_long_fault,
-    compute_long_fault_seconds,
     extend_baseline,
     keep_completion,
 )
 from splitbrain.harness.run.fault_order import has_own_schedule, keep_order
-from splitbrain.harness.run.first_success import FirstSuccessWait
+from splitbrain.harness.run.first_success import FirstSuccessWait, postpone
 from splitbrain.harness.run.harm_watch import HarmWatch
 from splitbrain.harness.run.injection import FaultInjector
 from splitbrain.harness.run.interpreter import PATIENCE, Interpreter
+from splitbrain.harness.run.live_service import LiveService
 from splitbrain.harness.run.problems import Problems
 from splitbrain.harness.run.recorder import Recorder
 from splitbrain.harness.run.recovery import RecoveryPhase
+from splitbrain.harness.run.turns import TurnTaker, has_cycled_main_phase
 from splitbrain.harness.store.signatures import DIVERGED
 from splitbrain.harness.systems import Replicated
 from splitbrain.harness.systems.declared import find_longest_recovery
 from splitbrain.harness.systems.lookups import LeaderLookupRecorder
 from splitbrain.harness.systems.support import client_program
-from splitbrain.harness.test import Environment, InteractiveNemesis, Script, Test
+from splitbrain.harness.test import Environment, InteractiveNemesis, Test
 from splitbrain.harness.workload_profile import get_profile
 from splitbrain.harness.worlds import (
     Cluster,
@@ -51,9 +51,6 @@ NEMESIS_TIMEOUT = 60.0
 
 CLIENTS_STREAM = "clients"
 """The name of the workload's random stream."""
-
-REDRAWS = 3
-"""How often spare faults are drawn for a kind that has not taken effect."""
 
 
 @runtime_checkable
@@ -115,8 +112,6 @@ class PhaseRunner:
         """The nodes that it has taken out."""
         self._is_in_baseline = True
         self._has_recovered = False
-        self._has_reached_bound = False
-        """Whether the latest fault with `until` has lasted its whole `duration`."""
         self._served_ns = 0
         """When the last outage of the latest recovery ended."""
         self._setbacks: list[aftermath.ClockSetback] = []
@@ -146,6 +141,17 @@ class PhaseRunner:
         self.injector = FaultInjector(test.nemesis, environment, recorder.now, problems.add_harness_bug)
         if test.script is None:
             self.injector.extend_deadline = interpreter.extend_deadline
+        self._service = service = LiveService(
+            has_background_work=isinstance(test.workload, HasBackgroundWork)
+        )
+        self._cycle = cycle = FaultCycle(
+            test, self.driver, environment, self.injector, service, self._recover_between_faults
+        )
+        is_fixed = test.script is not None or test.resumption is not None or has_own_schedule(test)
+        self._has_cycles = bool(test.nemesis.series) and test.has_load and not is_fixed
+        self._turns = TurnTaker(
+            test, self.driver, cycle, self.injector, service, shares_processors=crowding is not None
+        )
         nemesis = test.nemesis.nemesis
         self._interactive = nemesis if isinstance(nemesis, InteractiveNemesis) else None
         if self._interactive is not None:
@@ -202,7 +208,12 @@ class PhaseRunner:
                 )
 
     def on_event(self, event: Op) -> None:
-        """Update the state of the phases with a client's completion, or an event of the nemesis."""
+        """Update the state of the phases with an event."""
+        if self._has_cycles:
+            service = self._service
+            (service.record_nemesis_event if event.process == NEMESIS else service.record_client_event)(event)
+        if event.type == "invoke":
+            return
         if self._interactive is not None and event.key is not None:
             self._interactive.note_load_key(event.key)
         if event.process == NEMESIS:
@@ -226,26 +237,16 @@ class PhaseRunner:
 
     async def _run_all_phases(self) -> None:
         test, script, problems = self.test, self.test.script, self.problems
+        is_cycled = self._has_cycles and has_cycled_main_phase(test)
         try:
-            with nullcontext() if has_own_schedule(test) else self.driver.interpreter.keep_fault_schedule():
-                clients = await self._run_main_phase()
+            clients = await (self._run_cycles() if is_cycled else self._run_schedule())
         finally:
             await self._heal_all_faults()
-        may_recover = True
-        if clients is not None and test.nemesis.turns:
-            clients, may_recover = await self._take_later_turns(clients)
+        if self._has_cycles and not is_cycled and clients is not None and not problems.must_stop():
+            clients = await self._take_owed_turns(clients)
         if not test.has_load:
             clients = None
-        for attempt in range(REDRAWS):
-            if not (kinds := self.injector.list_ineffective_fault_kinds()):
-                break
-            for kind in kinds:
-                if clients is not None and not problems.must_stop():
-                    clients = await self._inject_fallback_faults(clients, kind, attempt)
-        if clients is not None and may_recover and not problems.must_stop():
-            clients = await self._inject_long_fault(clients)
-        if clients is not None and test.nemesis.untimed and absences.compute_longest_absence_seconds(test):
-            clients, may_recover = await self._test_availability(clients)
+        may_recover = not self._cycle.has_failed_to_recover
         # Fewer than three servers have no minority to leave out.
         roles = test.options.roles
         has_minority = test.options.servers >= 3 and roles.has_majority and roles.has_replicas
@@ -308,75 +309,71 @@ class PhaseRunner:
             for sentence in describe(self.cluster, test.options):
                 self.problems.add("untested", sentence, code="untried-actions")
 
-    async def _run_main_phase(self) -> Generator | None:
-        """Run the clients and the nemesis together. Return a generator of the clients' remaining work."""
+    def _build_operations(self) -> gen.Source:
         test = self.test
+        source = test.workload.generator(test)
+        if isinstance(test.cluster_observer, FollowsWorkload):
+            source = test.cluster_observer.follow_workload(source)
+        paced = pace_clients(test, source)
+        if isinstance(test.workload, ObservesFaults) and (reads := test.workload.build_observations(test)):
+            return gen.any_of(reads, paced)
+        return paced
+
+    async def _run_schedule(self) -> Generator | None:
+        """Run a main phase whose faults have fixed times. Return the clients' remaining work."""
+        test, script = self.test, self.test.script
         self.driver.begin_phase("main")
-        script = test.script
+        end_ns = gen.nanoseconds(test.time_limit)
         if script is None:
-            source = test.workload.generator(test)
-            if isinstance(test.cluster_observer, FollowsWorkload):
-                source = test.cluster_observer.follow_workload(source)
-            paced = pace_clients(test, source)
-            if isinstance(test.workload, ObservesFaults) and (
-                reads := test.workload.build_observations(test)
-            ):
-                paced = gen.any_of(reads, paced)
+            clients = gen.clients(self._build_operations())
             schedule = FirstSuccessWait(test, self.driver).apply(test.nemesis.generator)
-            script = Script(paced, keep_order(test, schedule), final=True)
-        clients, faults = gen.clients(script.operations), gen.to_generator(script.faults)
-        if test.nemesis.turns:
-            return await self._run_turn(test.nemesis.turns[0].fault, faults, clients)
-        with self.driver.interpreter.keep_clients_while(self._is_recovery_due):
-            left = await self.driver.run_generator(
-                clients if faults is gen.EXHAUSTED else gen.any_of(clients, gen.nemesis(faults)),
-                deadline=gen.nanoseconds(test.time_limit),
-                await_clients=test.script is None,
-            )
-        stopped = self.problems.must_stop()
-        if left is not None and test.script is not None and not stopped:
+            left = await self._run_until(end_ns, clients, keep_order(test, schedule))
+            return left and gen.clients(left)
+        left = await self._run_until(end_ns, gen.clients(script.operations), script.faults)
+        if left is not None and not self.problems.must_stop():
             # A fault that began in time may have taken effect later, after waiting for a leader.
-            await self.driver.run_generator(gen.nemesis(left), await_clients=not test.script.healed_ns)
-            await self.driver.idle_until(test.script.healed_ns)
-        return None if left is None else gen.clients(left)
+            with self.driver.interpreter.keep_fault_schedule():
+                await self.driver.run_generator(gen.nemesis(left), await_clients=not script.healed_ns)
+                await self.driver.idle_until(script.healed_ns)
+        return left and gen.clients(left)
 
-    async def _run_turn(
-        self, fault: PlannedFault, schedule: gen.Source, clients: Generator
-    ) -> Generator | None:
-        """Run the clients until the fault has started and may end. Return their remaining operations."""
-        left = await self.driver.run_generator(
-            gen.any_of(clients, gen.nemesis(schedule)),
-            deadline=self.driver.now() + gen.nanoseconds(self.test.time_limit),
-            stop_when=lambda event: event.process == NEMESIS and is_fault_start(event.f),
-            await_clients=False,
-        )
-        if left is None:
-            return None
-        bound_ns = self.driver.now() + gen.nanoseconds(fault.duration or 0)
-        left = await absences.await_takeover(self.test, self.driver, fault, gen.clients(left))
-        self._has_reached_bound = self.driver.now() >= bound_ns
-        return left
+    async def _run_until(self, end_ns: int, clients: Generator, faults: gen.Source) -> Generator | None:
+        interpreter, faults = self.driver.interpreter, gen.to_generator(faults)
+        with (
+            nullcontext() if has_own_schedule(self.test) else interpreter.keep_fault_schedule(),
+            interpreter.keep_clients_while(self._is_recovery_due),
+        ):
+            return await self.driver.run_generator(
+                clients if faults is gen.EXHAUSTED else gen.any_of(clients, gen.nemesis(faults)),
+                deadline=end_ns,
+                await_clients=self.test.script is None,
+            )
 
-    async def _take_later_turns(self, clients: Generator) -> tuple[Generator | None, bool]:
-        """Inject each further fault with `until` after a recovery. Return what `_test_availability` does."""
-        test, problems = self.test, self.problems
-        left: Generator | None = clients
-        for turn in test.nemesis.turns[1:]:
-            if left is None or problems.must_stop() or problems.has_kind("crash"):
-                break
-            if turn.fault.is_optional and self._has_reached_bound:
-                continue  # it would only delay the final reads by as long again
-            if (ready_ns := absences.find_next_turn_ns(test, self.driver)) is None:
-                break
-            left = await self._run_recovery_phase(test, left)
-            if left is None or problems.has_kind("interrupted", "recovery"):
-                return left, False
-            self.driver.begin_phase("redraw")
-            try:
-                left = await self._run_turn(turn.fault, turn.schedule(max(ready_ns, self.driver.now())), left)
-            finally:
+    async def _run_cycles(self) -> Generator | None:
+        """Run a main phase whose faults the cycle times. Return the clients' remaining work."""
+        cycle = self._cycle
+        self.driver.begin_phase("main")
+        cycle.clients = gen.clients(self._build_operations())
+        end_ns, faults = await self._turns.take_first_turns(), None
+        if end_ns and await self._turns.take_further_turns():
+            faults = postpone(self.test.nemesis.generator, self.driver.now())
+        has_ended = cycle.has_failed_to_recover or self.problems.must_stop() or self.driver.now() >= end_ns
+        if has_ended or cycle.clients is None:
+            return cycle.clients
+        left = await self._run_until(end_ns, cycle.clients, faults)
+        return left and gen.clients(left)
+
+    async def _take_owed_turns(self, clients: Generator) -> Generator | None:
+        self._cycle.clients, events = clients, len(self.injector.build_history())
+        try:
+            await self._turns.take_owed_turns()
+        finally:
+            if len(self.injector.build_history()) > events:
                 await self._heal_all_faults()
-        return left, True
+        return self._cycle.clients
+
+    async def _recover_between_faults(self, clients: Generator) -> tuple[Generator | None, bool]:
+        return await self._run_recovery_phase(self.test, clients), self._has_recovered
 
     def _is_recovery_due(self) -> bool:
         """Return whether a silent node's deadline could pass while the run waits for lost requests."""
@@ -391,72 +388,6 @@ class PhaseRunner:
         serving = {op.node for op in completions if op.type == "ok"}
         return not serving.issuperset(map(test.get_node_of_thread, range(test.concurrency)))
 
-    async def _inject_fallback_faults(self, clients: Generator, kind: str, attempt: int) -> Generator | None:
-        """Inject and then heal extra faults of type `kind`, because no scheduled one has taken effect.
-
-        The clients keep running meanwhile. Return the generator of their remaining operations.
-        """
-        self.driver.begin_phase("redraw")
-        spare, now = self.test.nemesis.spare[kind], self.driver.now()
-        try:
-            with self.driver.interpreter.keep_fault_schedule():
-                left = await self.driver.run_generator(
-                    gen.any_of(clients, gen.nemesis(spare.draw(attempt, now))),
-                    deadline=now + gen.nanoseconds(spare.seconds),
-                    await_clients=False,
-                )
-        finally:
-            await self._heal_all_faults()
-        return None if left is None else gen.clients(left)
-
-    async def _inject_long_fault(self, clients: Generator) -> Generator | None:
-        """Repeat a fault for longer if the workload needs that. Return the clients' remaining operations."""
-        faults = self.injector.build_history()
-        start = choose_long_fault(self.test, faults)
-        if start is None:
-            return clients
-        self.driver.begin_phase("redraw")
-        left = await self._observe_last_heal(clients)
-        if left is None or self.problems.must_stop():
-            return left
-        clients = left
-        try:
-            await self.driver.run_generator(gen.nemesis(start), await_clients=False)
-            if self.problems.must_stop():
-                return clients
-            deadline = self.driver.now() + gen.nanoseconds(compute_long_fault_seconds(self.test, faults))
-            return await self.driver.run_generator(clients, deadline=deadline, await_clients=False)
-        finally:
-            await self._heal_all_faults()
-
-    async def _test_availability(self, clients: Generator) -> tuple[Generator | None, bool]:
-        """Add the faults that the promise of availability needs.
-
-        Return the clients' remaining operations, and False if the run has had its last recovery.
-        """
-        planner = absences.AbsencePlanner(self.test, shares_processors=self.crowding is not None)
-        problems = self.problems
-        slow_recoveries = 0
-        patience_seconds = planner.checker.recovery_seconds + 2 * self.test.operation_timeout
-        left: Generator | None = clients
-        while left is not None and not (problems.has_kind("interrupted", "crash") or problems.is_fatal()):
-            if (fault := planner.choose_fault(self.driver.recorder.read_history())) is None:
-                break
-            overdue_ns = self.driver.now() + gen.nanoseconds(patience_seconds)
-            left = await self._run_recovery_phase(self.test, left)
-            # Stray timeouts also leave the evidence incomplete. The checkers judge this recovery anyway.
-            if not self._has_recovered and self.driver.now() > overdue_ns:
-                slow_recoveries += 1
-            has_failed = slow_recoveries > absences.SLOW_RECOVERIES_MAX
-            if left is None or has_failed or problems.has_kind("interrupted", "recovery"):
-                return left, False
-            self.driver.begin_phase("redraw")
-            try:
-                left = await absences.inject_and_watch(self.test, self.driver, fault, left)
-            finally:
-                await self._heal_all_faults()
-        return left, True
-
     async def _watch_harm(self, clients: Generator) -> Generator | None:
         """See whether a slowdown or a busy loop passes. Return the clients' remaining operations."""
         if self.harm_watch is None or not (kinds := self.harm_watch.find_ongoing_kinds()):
@@ -466,16 +397,6 @@ class PhaseRunner:
             return left
         # The evidence of a recovery must also cover the errors during the wait.
         return await self._run_recovery_phase(self.test, left)
-
-    async def _observe_last_heal(self, clients: Generator) -> Generator | None:
-        """Let a passive workload see whether the system converges in time, which another fault would hide."""
-        healed_ns = self.injector.find_fault_free_time_ns()
-        if healed_ns is None or not self.test.workload.is_passive:
-            return clients
-        deadline = healed_ns + gen.nanoseconds(self.test.seconds_after_heal)
-        if deadline <= self.driver.now():
-            return clients
-        return await self.driver.run_generator(clients, deadline=deadline, await_clients=False)
 
     async def _heal_all_faults(self) -> None:
         """Undo all faults, unless a violation has stopped the run.

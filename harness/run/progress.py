@@ -23,7 +23,7 @@ from splitbrain.harness.test import FaultChartStyle
 _PLAIN_SECONDS = 5.0
 _BRIEF_SECONDS = 120.0
 """The time between two lines without `-v`. Some CI systems end a job that is silent for ten minutes."""
-_PHASES = {"redraw": "faults", "core": "recovery"}
+_PHASES = {"core": "recovery"}
 _LABELS = {"ok": "ok", "fail": "rejected", "info": "unknown"}
 _STYLES = {"ok": "green", "fail": "yellow", "info": "magenta"}
 
@@ -45,6 +45,7 @@ class ProgressDisplay:
         self._console = Console(file=file, highlight=False)
         self._counts = {"ok": 0, "fail": 0, "info": 0}
         self._phase = "setup"
+        self._is_in_overtime = False
         self._faults: dict[FaultId, str] = {}
         self._open: set[tuple[str, int | str | None]] = set()
         self._began = time.monotonic()
@@ -58,6 +59,9 @@ class ProgressDisplay:
                 "Stopping: healing the faults and checking the history so far. "
                 "Press Ctrl-C again to exit now."
             )
+        if name == "overtime" and not self._is_in_overtime:
+            self._is_in_overtime = True
+            self.print_line(f"{self._name} goes on past its time limit, until each fault has had its result.")
         self._phase = _PHASES.get(name, name)
         self._print_status()
 

@@ -41,7 +41,7 @@ class PhaseTimes:
             return PhaseTimes(0, 0.0, 0.0, 0.0)
         start = phases.began[names.index("main")][2]
         times = [round(time - start, 9) for _, _, time in phases.began]
-        last_faults = max(i for i, name in enumerate(names) if name in ("main", "redraw"))
+        last_faults = max(i for i, name in enumerate(names) if name in ("main", "faults", "overtime"))
         after_faults = next((i for i in range(last_faults + 1, len(names)) if names[i] != "heal"), len(names))
         heals = [i for i, name in enumerate(names) if name == "heal" and i > after_faults]
         # A violation may have ended the run. The replay must not begin the next phase at that very instant.

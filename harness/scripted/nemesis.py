@@ -69,7 +69,7 @@ class ScriptedFaults:
 
     def build_package(self) -> Package:
         return replace(
-            self._package, nemesis=self, generator=self, capabilities=frozenset(), asked=(), spare={}
+            self._package, nemesis=self, generator=self, capabilities=frozenset(), asked=(), series=()
         )
 
     def submit(self, pending: PendingOperation) -> None:

@@ -28,6 +28,7 @@ from splitbrain.harness.suite import BRIEF, DIRECTORY
 from splitbrain.harness.suite.gate import describe_standings, read_gate_or_exit
 from splitbrain.harness.suite.starts import record_start, skip_if_start_has_failed
 from splitbrain.harness.terminal import make_lines_printable, make_printable
+from splitbrain.harness.verdict import OVERTIME
 
 if TYPE_CHECKING:
     from splitbrain.harness.campaigns.night.gate import Gate
@@ -222,6 +223,7 @@ def _build_brief(directory: Path, results: Results, lines: list[str], account_le
     needs_reason = results.outcome != "valid" or not results.operations  # a scripted test's are in it
     shown = ("unfinished:", *["outage:"] * is_notable, *["why:"] * needs_reason)
     load = f" {results.operations:,} operations in {results.seconds:.1f} s." if results.operations else ""
+    load += "".join(f" {one.details[OVERTIME]}" for one in results.verdicts if OVERTIME in one.details)
     details = [line for line in lines[2 : 1 + account_length] if not line.startswith(shown)]
     details += [line for line in lines if line.startswith(("tested:", "load:"))]
     faults = "The faults are unknown."

@@ -24,6 +24,19 @@ def list_third_party_nodes(system: object, options: Options) -> tuple[str, ...]:
     return tuple(system.list_third_party_nodes(options)) if isinstance(system, HasThirdPartyNodes) else ()
 
 
+def names_leader(system: object) -> bool:
+    """Return whether the system can be asked for its leader."""
+    return getattr(type(system), "fetch_leader_node", None) is not System.fetch_leader_node
+
+
+def list_replicated_nodes(options: Options) -> list[str]:
+    """Return the nodes that may lead: the servers, or the replicas of an application's larger services."""
+    if options.roles.has_majority:
+        return [node for one in options.split_by_datacenter() for node in one.nodes[: one.servers]]
+    groups = (hosts for hosts in options.roles.services.values() if len(hosts) > 1)
+    return [node for hosts in groups for node in hosts if node in options.nodes]
+
+
 def get_bound_origins(system: object) -> Mapping[str, str]:
     """Return where the time bounds "recovery" and "failover" come from, unless an adapter has set them."""
     origins: Mapping[str, str] | None = getattr(system, "bound_origins", None)

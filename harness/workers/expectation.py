@@ -101,6 +101,7 @@ def raise_if_abandoned() -> None:
 def describe_phase(phase: str) -> str:
     """Return the words for a run's phase in a message, such as "in the main phase"."""
     return {
-        "redraw": "during a further fault",
+        "faults": "during a further fault",
+        "overtime": "during a fault after the time limit",
         "core": "while the cluster recovered without a minority",
     }.get(phase, f"in the {phase} phase")

@@ -9,7 +9,11 @@ from splitbrain import Exemption, History, Op, Operation, Options, Verdict
 from splitbrain.checkers.unpromised import FaultExemptionWrapper
 from splitbrain.harness.assembly import probe_world_capabilities
 from splitbrain.harness.faults.file_calls import SYSCALL_CAPABILITIES
-from splitbrain.harness.faults.timeline import list_cluster_fault_states, list_effective_faults
+from splitbrain.harness.faults.timeline import (
+    list_cluster_fault_states,
+    list_effective_faults,
+    list_injected_faults,
+)
 from splitbrain.harness.run.injection import FaultInjector
 from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds import InjectionError
@@ -37,8 +41,8 @@ class Run:
             self._injector.record_event(self._ops[-1])
         return completion
 
-    def list_kinds_to_repeat(self):
-        return self._injector.list_ineffective_fault_kinds()
+    def list_faults(self):
+        return list_injected_faults(self._injector.build_history())
 
     @property
     def history(self):
@@ -116,7 +120,9 @@ def test_only_the_nodes_that_were_killed_count_for_an_exemption(tmp_path):
 
 
 @pytest.mark.parametrize("has_written", [True, False])
-def test_a_fault_that_found_no_running_node_is_tried_again_unless_nodes_never_write(tmp_path, has_written):
+def test_a_fault_that_found_no_running_node_has_missed_and_says_whether_nodes_never_write(
+    tmp_path, has_written
+):
     async def scenario(run):
         for node in NODES * has_written:
             await run.probes.ask(node, "append", "0")
@@ -127,7 +133,9 @@ def test_a_fault_that_found_no_running_node_is_tried_again_unless_nodes_never_wr
             await run.inject(f)
         await run.inject("start-syscall", ["one", "kill", "running"])
         await run.inject("stop-syscall")
-        assert run.list_kinds_to_repeat() == ["syscall"] * has_written
+        first, second = (one.record for one in run.list_faults() if one.kind == "syscall")
+        assert not (first.has_taken_effect or second.has_taken_effect)
+        assert bool(second.unwritten) != has_written
 
     run_on_probes(tmp_path, "syscall:write,kill", scenario)
 

@@ -6,7 +6,6 @@ from dataclasses import replace
 from itertools import pairwise
 from random import Random
 
-import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -174,12 +173,3 @@ def test_faults_with_a_duration_are_that_short_whatever_the_system_needs(seed: i
     starts, stops = times[::2], times[1::2]
     assert all(0.099 < stop - start < 0.301 for start, stop in zip(starts, stops, strict=True))
     assert max(start % 1 for start in starts) > 0.15, "they start anywhere in their turns"
-
-
-@pytest.mark.parametrize("others", [["bridge", "one-way", "succession"], ["all"]])
-def test_a_long_fault_makes_a_node_unreachable(others):
-    timing = FaultTiming(60, fault_seconds=3, long_fault_seconds=20)
-    for seed in range(30):
-        made = schedule_faults("partition", ["one", *others], timing, Random(seed), others[-1])
-        pairs = zip(made[::2], made[1::2], strict=True)
-        assert any(start.value == "one" and stop.time - start.time > 19.9e9 for start, stop in pairs)

@@ -108,7 +108,7 @@ def test_faults_that_could_not_be_verified_are_reported():
 
 
 def test_the_timeline_knows_that_an_upgrade_started_a_killed_node():
-    played = run("kill:all,upgrade:all", upgrade_to=["log_level=debug"], time_limit=12.0)
+    played = run("kill:all,upgrade:all", seed=2, upgrade_to=["log_level=debug"], time_limit=12.0)
     restarts = [end for _, end in played.history.nemesis if "restarted" in end.value]
     assert restarts
     by_time = {

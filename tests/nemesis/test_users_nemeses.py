@@ -49,7 +49,7 @@ def run(nemesis, package=None):
 
 def test_the_calls_of_a_class_do_not_overlap_but_other_faults_go_on():
     own = f"{__name__}:Slow[target=n{{}} start=1 duration=2]"
-    history = run(f"{own.format(1)},{own.format(2)},partition:n3[start=2 duration=1]")
+    history = run(f"{own.format(1)},{own.format(2)},partition:n3[start=2 duration=5]")
     assert [call for name in ["start"] * 2 + ["stop"] * 3 for call in (name, "done")] == CALLS
     assert [round(op.time / 1e9) for op, _ in history.nemesis if op.f == "start-partition"] == [2]
 

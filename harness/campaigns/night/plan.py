@@ -259,7 +259,6 @@ def _build_claim_entries(overrides: Sequence[str], seed: int) -> Iterator[EntryR
                 options = replace(options, workload=test.workload)
                 validate.validate_options(options)
                 entry = build_entry(options, test.workload, seed)
-                _skip_if_too_short(entry, options)
                 if test in claims.TESTS or entry.state != "skipped":
                     yield entry
 
@@ -341,8 +340,6 @@ def _build_entries_from_table(
                 entry = build_entry(options, workload, seed)
             if options.workload or entry.state != "skipped" or _is_promised(options, workload, seed):
                 entries.append(entry)
-            if options.workload in (None, "all"):
-                _skip_if_too_short(entry, options)
         yield from entries or [entry]  # its reason says that the system promises nothing
 
 
@@ -358,14 +355,6 @@ def _list_workloads(options: RunOptions) -> list[str]:
 def _is_promised(options: RunOptions, workload: str, seed: int) -> bool:
     record = resolve.build_test_record(replace(options, seed=seed, moment=""), workload, "none")
     return assembly.build_test(record).promise is not None
-
-
-def _skip_if_too_short(entry: EntryRecord, options: RunOptions) -> None:
-    """Mark an entry as skipped if `--time-limit` is too short for its workload."""
-    if options.time_limit and entry.state != "skipped":
-        record = resolve.build_test_record(replace(options, seed=entry.seed), entry.workload, options.nemesis)
-        if why_not := assembly.explain_short_time_limit(record, assembly.build_test(record)):
-            entry.state, entry.reason = "skipped", why_not
 
 
 def _build_simulated_entry(options: RunOptions, workload: str, seed: int, seeds: int) -> EntryRecord:

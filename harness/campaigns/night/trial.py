@@ -29,7 +29,7 @@ from splitbrain.harness.store.night import ImageStatistics, MeasuredLoad, TrialR
 from splitbrain.harness.store.run_directory import UNCONFIRMED_IMAGE
 from splitbrain.harness.store.signatures import list_keys, list_red_failures
 from splitbrain.harness.store.upgrade.failure_names import map_symptom_names
-from splitbrain.harness.verdict import LATE, TAKEOVER_WAIT
+from splitbrain.harness.verdict import LATE, NO_TAKEOVER, TAKEOVER_WAIT
 
 _RECORDS = ("test.json", "verdicts.json")
 """The files that the index needs to list a run."""
@@ -94,7 +94,8 @@ def collect_statistics(directory: Path, results: Results, events: Mapping[str, s
         was_unserved=any(
             is_about_unserved_majority(verdict) and results.outcome == verdict.valid
             for verdict in results.verdicts
-        ),
+        )
+        or any(problem.code == NO_TAKEOVER for problem in results.problems),
     )
 
 

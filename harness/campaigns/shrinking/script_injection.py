@@ -69,8 +69,7 @@ def build_script_test(scenario: Scenario) -> Test:
         safety_only=scenario.safety_only,
         core=None,
         asked=list_required_faults(scenario),
-        spare={},
-        untimed={},  # the script has the faults that its run has added
+        series=(),  # the script has the faults that its run has added
     )
     return replace(test, nemesis=package, expected_symptom=script.symptom)
 

@@ -207,6 +207,11 @@ class FaultKind:
         return self.cuts or self.kills or self.pauses
 
     @property
+    def needs_restart(self) -> bool:
+        """Whether the fault may end processes, which then start afresh."""
+        return self.kills or self.restarts != "never"
+
+    @property
     def affects_only_links(self) -> bool:
         affects_nodes = self.kills or self.pauses or self.restarts != "never"
         return (self.cuts or self.degrades_links) and not affects_nodes

@@ -6,8 +6,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from splitbrain.checkers.evidence.requirement import ObservedRun
-from splitbrain.checkers.invariant import EffectsAreSeen, FinalChecks
+from splitbrain.checkers.invariant import FinalChecks
 from splitbrain.checkers.service import ServiceOverTime
 from splitbrain.harness.history import History
 from splitbrain.harness.judge.exemptions import apply_terms
@@ -253,15 +252,6 @@ def test_an_operation_that_failed_long_before_the_others_stopped_is_named(applic
     application.send(lambda at: at > 27, name="browse")
     outage = find_lasting_outage(application.history, 8 * 10**9, 31 * 10**9)
     assert (outage.subject, outage.since) == ("`mail`", pytest.approx(2.05))
-
-
-@pytest.mark.parametrize(("node", "is_named"), [("worker", True), ("redis", False), ("api", False)])
-def test_a_pass_names_a_restart_that_may_have_repaired_a_stalled_worker(application, node, is_named):
-    application.inject("kill", 25, 26, nodes=[node])
-    application.send()
-    application.check(lambda at: True)
-    notes = [one.sentence for one in EffectsAreSeen().check(ObservedRun(application.history, 5))]
-    assert (f"the restart of {node} at 26.0 s may have repaired" in str(notes)) == is_named
 
 
 def test_the_reason_for_a_doubt_is_more_than_its_advice(application):

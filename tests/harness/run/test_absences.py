@@ -11,7 +11,7 @@ from splitbrain.harness.campaigns.hunt.session import create_hunt_record
 from splitbrain.harness.campaigns.hunt.space import build_trial_space
 from splitbrain.harness.campaigns.shrinking.script_injection import build_script_test
 from splitbrain.harness.options import parse_run_options, resolve
-from splitbrain.harness.run.absences import AbsencePlanner, compute_longest_absence_seconds
+from splitbrain.harness.run.absences import AbsencePlanner, map_targets
 from splitbrain.harness.scenarios.fault_script import FaultScript, ScriptStep
 from splitbrain.harness.scenarios.scenario import Scenario
 from splitbrain.harness.systems import Options
@@ -93,12 +93,9 @@ def test_each_node_that_may_be_away_is_tried_if_the_targets_include_it(tmp_path,
     assert list_added(test, build_history(lose("kill", "n3", 2, 4))) == added
 
 
-@pytest.mark.parametrize(
-    ("served", "healed", "added"), [(4, 6, []), (6, 6, ["leader"]), (3, 3, []), (20, 20, [])]
-)
-def test_a_built_in_adapter_repeats_only_an_ample_fault_without_a_result(served, healed, added):
-    steps = lose("kill", "n1", 2, healed, target="leader") + lose("kill", "n2", 22, 26)
-    assert list_added(build_test("--nemesis=kill"), build_history(steps, down(2, served))) == added
+def test_a_built_in_adapter_adds_no_fault():
+    steps = lose("kill", "n1", 2, 6, target="leader")
+    assert list_added(build_test("--nemesis=kill"), build_history(steps, down(2, 4))) == []
 
 
 @pytest.mark.parametrize(
@@ -113,15 +110,15 @@ def test_a_built_in_adapter_repeats_only_an_ample_fault_without_a_result(served,
     ],
 )
 def test_no_fault_is_added_to_a_fixed_timing(option):
-    assert not compute_longest_absence_seconds(build_test("--nemesis=kill", option))
+    assert not map_targets(build_test("--nemesis=kill", option))
 
 
 def test_no_fault_is_added_to_a_script():
     steps = [ScriptStep(1, "start-kill", {"nodes": ["n1"]}), ScriptStep(1, "stop-kill")]
     script = FaultScript("", steps=steps)
     scenario = Scenario(workload="register", world="netns", time_limit=5, script=script)
-    assert compute_longest_absence_seconds(assembly.build_test(scenario.build_test_record("netns")))
-    assert not compute_longest_absence_seconds(build_script_test(scenario))
+    assert map_targets(assembly.build_test(scenario.build_test_record("netns")))
+    assert not map_targets(build_script_test(scenario))
 
 
 @pytest.mark.usefixtures("real_processes")
@@ -132,7 +129,7 @@ def test_a_hunt_begins_with_a_trial_that_can_test_the_promise(tmp_path, options)
     )
     trial = next(generate_trials(space, create_hunt_record(space, 600, 1, None)))
     test = assembly.build_test(resolve.build_test_record(trial.options, "register", trial.entry.nemesis))
-    assert trial.entry.plan_names == [ABSENCES] and compute_longest_absence_seconds(test)
+    assert trial.entry.plan_names == [ABSENCES] and map_targets(test)
 
 
 @pytest.mark.usefixtures("real_processes")

@@ -40,6 +40,10 @@ execute_one_shot_transaction = { request = "POST /txn", body = "{micros}" }
 PAUSE = "pause:db[start=3 duration=1]"
 
 
+def is_final_check(op):
+    return (op.f, op.type) == ("check", "invoke") and op.value.get("phase") != "early"
+
+
 class Shop:
     def __init__(self, directory):
         shutil.copytree(Path(runs.__file__).with_name("planted"), directory, dirs_exist_ok=True)
@@ -115,7 +119,7 @@ def test_the_service_is_watched_while_the_checks_wait(shop, mode, replicas, outc
 def test_the_watch_takes_the_place_of_the_wait_and_ends_before_the_deciding_reads(shop):
     run = shop.test("ok", "kill:db")
     invokes = [op for op in run["history"].ops if op.type == "invoke" and op.f in ("submit", "check")]
-    first, *_, last = (op.time / 1e9 for op in invokes if op.f == "check")
+    first, *_, last = (op.time / 1e9 for op in invokes if is_final_check(op))
     sent = [op.time / 1e9 for op in invokes if op.f == "submit"]
     assert (run["outcome"], has_control(run)) == ("valid", False)
     assert first + 19 < sent[-1] < last - 0.5 < first + 22
@@ -142,9 +146,9 @@ def test_a_page_that_the_watch_fills_raises_no_doubt_and_excuses_no_loss(shop, m
 
 def test_no_operation_follows_checks_that_never_hold(shop):
     run = shop.test("stuck", "kill:db", settings='recovery = "10s"')
-    functions = [op.f for op in run["history"].ops]
+    first = next(op.index for op in run["history"].ops if is_final_check(op))
     assert run["outcome"] == "invalid"
-    assert "submit" not in functions[functions.index("check") :]
+    assert "submit" not in [op.f for op in run["history"].ops[first:]]
 
 
 def test_each_replica_gets_a_baseline(shop):

@@ -50,9 +50,9 @@ def test_a_plan_counts_from_a_late_first_success(bench, plan, warm_up_seconds, s
     assert list_spans(bench, plan, warm_up_seconds) == spans
 
 
-def test_the_usual_schedule_keeps_all_its_faults(bench):
-    spans = list_spans(bench, "kill", 5)
-    assert len(spans) == 2
+def test_a_cycle_waits_for_the_first_success(bench):
+    spans = list_spans(bench, "kill:one", 5)
+    assert len(spans) == 1 and spans[0][1] - spans[0][0] >= 2
     assert all(5 < start < end for start, end in spans)
 
 

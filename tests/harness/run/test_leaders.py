@@ -81,7 +81,7 @@ def test_where_a_system_refuses_to_say_who_leads_another_node_is_hit(
     result, history = bench.drive()
     assert result.problems == ()
     (cut,) = list_injected_faults(history)
-    assert cut.value["note"] == "no leader was known; another node was taken" and cut.value["cut"]
+    assert cut.value["note"] == "no leader was known; the next replica was taken" and cut.value["cut"]
 
 
 def test_of_a_system_that_has_no_leader_nothing_is_said(bench: Bench) -> None:

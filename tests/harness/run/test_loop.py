@@ -180,7 +180,8 @@ def test_history_is_dense_and_in_order_of_time(bench: Bench) -> None:
     )  # reading it checks that indices are dense and processes do one thing at a time
     times = [event.time for event in history.ops]
     assert times == sorted(times)
-    assert len(history.nemesis) >= 8 and all(done is not None for _, done in history.nemesis)
+    assert {"start-partition", "start-kill"} <= {begun.f for begun, _ in history.nemesis}
+    assert all(done is not None for _, done in history.nemesis)
 
 
 def test_the_final_operations_come_after_heal_and_recovery(bench: Bench) -> None:

@@ -101,7 +101,8 @@ def test_nobody_is_told_of_kernels_whose_file_is_closed() -> None:
     heard.on_end()
 
 
-def test_a_later_fault_is_not_called_a_retry() -> None:
-    progress = ProgressDisplay("register", (), io.StringIO())
-    progress.on_phase("redraw")
-    assert "faults" in progress.render_status().plain.split()
+def test_a_run_says_once_that_it_goes_past_its_time_limit() -> None:
+    progress = ProgressDisplay("register", (), output := io.StringIO(), is_brief=True)
+    for phase in ("main", "overtime", "recovery", "overtime"):
+        progress.on_phase(phase)
+    assert output.getvalue().count("goes on past its time limit") == 1

@@ -1,7 +1,6 @@
 """A slow adapter is not held against the system, and a run makes room for the faults that it needs."""
 
 import asyncio
-from dataclasses import replace
 
 import pytest
 
@@ -97,12 +96,10 @@ def test_the_default_time_limit_has_room_for_two_detections(nodes):
     assert not any(word.startswith("--time-limit") for word in record.command)
 
 
-@pytest.mark.parametrize(("words", "outcome"), [([], "valid"), (["--time-limit=5"], "unknown")])
-def test_a_brief_fault_is_repeated_for_longer_unless_the_user_wants_a_short_run(words, outcome):
-    record = plan_gossip("--nodes=3", *words)
-    test = build_test(record)
-    brief = [Operation("start-kill", "one", time=10**9), Operation("stop-kill", time=2 * 10**9)]
-    run = _simulate_test(replace(test, nemesis=replace(test.nemesis, generator=brief)), record, None)
+@pytest.mark.parametrize(("words", "outcome"), [([], "valid"), (["--fault-duration=1"], "unknown")])
+def test_a_short_run_grows_to_test_detection_unless_the_user_wants_brief_faults(words, outcome):
+    record = plan_gossip("--nodes=3", "--time-limit=5", *words)
+    run = _simulate_test(build_test(record), record, None)
     assert run.results.outcome == outcome
     assert bool(run.results.verdicts[0].details["views judged for completeness"]) == (outcome == "valid")
     replayed = simulate(run.scenario)

@@ -1,0 +1,334 @@
+"""The cycle that times a fault by what the system does. `harness.run.turns` chooses the faults.
+
+    ready ----> inject ----> felt ----> heal ----> recovered ----> the next fault
+
+Rules
+-----
+1. Each wait has a bound, and ends as soon as its condition holds. The clients run throughout.
+2. The system is *ready* when an operation has succeeded, and its leader is known if it names one. A fault
+   that may lose the latest writes also waits until some are older than `loses`.
+3. A fault that takes nodes away is *felt* by the rules of `harness.run.takeover`. Any other one lasts as long
+   as its schedule says.
+4. The system has *recovered* when it has settled, and each host serves as before. If that takes long, the
+   recovery phase takes over, which has the deadline. No fault follows a recovery that failed.
+5. A restart would repair what an earlier fault has broken. So the recovery phase also runs before it, once
+   for each other fault of the plan, and an application's background work must have moved.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Awaitable, Callable, Hashable, Sequence
+from dataclasses import dataclass
+from typing import Protocol, runtime_checkable
+
+import msgspec
+
+from splitbrain.harness import generator as gen
+from splitbrain.harness.faults.kinds import FaultKind, FaultRecord, get_fault_kind
+from splitbrain.harness.faults.operations import is_fault_start, parse_fault_name
+from splitbrain.harness.generator import Context, Generator, Operation, Step, nanoseconds
+from splitbrain.harness.generator.core import fill_in_process_and_time, identify_fault, is_reactive
+from splitbrain.harness.history import History, Op
+from splitbrain.harness.run import takeover
+from splitbrain.harness.run.driver import PhaseDriver
+from splitbrain.harness.run.injection import FaultInjector
+from splitbrain.harness.run.live_service import LiveService
+from splitbrain.harness.run.settling import SettlingPoller
+from splitbrain.harness.run.takeover import Loss, TakeoverWait
+from splitbrain.harness.systems.declared import find_longest_recovery, names_leader
+from splitbrain.harness.test import Environment, FaultSeries, Test
+
+_POLL_SECONDS = 0.1
+_PROMPT_RECOVERY_SECONDS = 5.0
+_LEADER_SECONDS = 10.0
+"""How long a serving system may take to name its leader."""
+_PROGRESS_POLL_SECONDS = 0.5
+_MOMENT_SECONDS_MIN = 10.0
+"""A fault waits this long for its moment, or for the time limit if that is longer."""
+
+
+@runtime_checkable
+class HasBackgroundWork(Protocol):
+    """A workload whose operations have later effects, which only its checks show."""
+
+    def list_progress_checks(self, test: Test) -> Sequence[Operation]: ...
+
+    def has_work_moved(self, history: History, since_ns: int) -> bool: ...
+
+
+@dataclass(frozen=True, slots=True)
+class Turn:
+    """One fault, as the cycle is to perform it."""
+
+    series: FaultSeries
+    steps: Sequence[Operation]
+    """Its start, any further starts that follow a takeover, and any readings of its effect."""
+    seconds: float
+    """How long each start lasts if no takeover ends it sooner or later."""
+    min_seconds: float = 0.0
+    awaits_takeover: bool = True
+    not_before_ns: int = 0
+    quiet_seconds: float = 0.0
+    """The time from the recovery to its start."""
+
+    @property
+    def kind(self) -> FaultKind:
+        return get_fault_kind(parse_fault_name(self.steps[0].f))
+
+
+@dataclass(slots=True)
+class Outcome:
+    """What the cycle saw of one fault."""
+
+    knew_leader: bool
+    seconds: float = 0.0
+    wait: TakeoverWait | None = None
+    """The wait of its first start, if it had one."""
+
+    @property
+    def has_taken_over(self) -> bool:
+        return self.wait is not None and self.wait.taken_over_ns is not None
+
+    @property
+    def was_in_vain(self) -> bool:
+        return self.wait is not None and self.wait.loss.is_awaited and not self.wait.is_served
+
+
+class _Orders(msgspec.Struct, frozen=True):
+    """A generator of the operations that the cycle appends to a list while it runs."""
+
+    operations: list[Operation]
+    taken: int
+
+    def op(self, context: Context) -> Step:
+        if self.taken == len(self.operations):
+            return None
+        operation = fill_in_process_and_time(self.operations[self.taken], context)
+        if not isinstance(operation, Operation):
+            return operation
+        return operation, _Orders(self.operations, self.taken + 1)
+
+    def update(self, context: Context, event: Op) -> Generator:
+        return self
+
+
+is_reactive.register(_Orders, lambda _: False)
+
+
+class Ended(Exception):
+    """An exception that ends the run's faults early. `problems` or the history has the reason."""
+
+
+class FaultCycle:
+    """Performs one fault after another beside the clients. Each wait may raise `Ended`."""
+
+    def __init__(
+        self,
+        test: Test,
+        driver: PhaseDriver,
+        environment: Environment,
+        injector: FaultInjector,
+        service: LiveService,
+        run_recovery_phase: Callable[[Generator], Awaitable[tuple[Generator | None, bool]]],
+    ) -> None:
+        """`run_recovery_phase` returns the clients' remaining work, and whether the system has recovered."""
+        self._test, self._driver, self._environment = test, driver, environment
+        self._injector, self._service, self._run_recovery_phase = injector, service, run_recovery_phase
+        self.has_failed_to_recover = False
+        self._source: Generator | None = None
+        self._fault_orders: list[Operation] = []
+        self._check_orders: list[Operation] = []
+        self._judged: set[Hashable] = set()
+        """The keys of the faults that a recovery phase has followed."""
+        self._names_leader = names_leader(test.system) and len(test.nodes) > 1
+
+    @property
+    def clients(self) -> Generator | None:
+        """The clients' remaining operations, or None if their generator has failed."""
+        return self._source and gen.clients(self._source)
+
+    @clients.setter
+    def clients(self, clients: Generator | None) -> None:
+        self._source = clients and gen.any_of(
+            clients,
+            gen.nemesis(_Orders(self._fault_orders, len(self._fault_orders))),
+            gen.clients(_Orders(self._check_orders, len(self._check_orders))),
+        )
+
+    async def wait(self, end_ns: float, is_over: Callable[[], bool] | None = None) -> bool:
+        """Run the clients until the time `end_ns`, or until `is_over`. Return whether that has ended it."""
+        while not (is_over and is_over()):
+            if (now_ns := self._driver.now()) >= end_ns:
+                return False
+            deadline_ns = math.ceil(min(end_ns, now_ns + nanoseconds(_POLL_SECONDS) if is_over else end_ns))
+            await self._run(deadline_ns)
+            await self._driver.idle_until(deadline_ns)  # the workload may have no operations left
+        return True
+
+    async def await_recovery(self, turn: Turn, latest_ns: float = math.inf) -> None:
+        """Wait by rules 4 and 5 until `turn` may follow the last fault, but not beyond `latest_ns`."""
+        test, service = self._test, self._service
+        if not service.recovering:
+            return
+        healed_ns, needs_restart = self._driver.now(), turn.kind.needs_restart
+        is_prompt = await self._await_prompt_recovery(latest_ns)
+        if test.nemesis.safety_only or self._driver.now() >= latest_ns:
+            return
+        # Only the recovery phase gives a passive workload the time in which the system must converge.
+        may_hide = needs_restart or (test.workload.is_passive and turn.min_seconds)
+        if not is_prompt or (may_hide and service.recovering - self._judged - {turn.series.key}):
+            await self.await_whole_recovery()
+        if needs_restart and isinstance(test.workload, HasBackgroundWork):
+            await self._await_background_work(test.workload, healed_ns, latest_ns)
+
+    async def perform(self, turn: Turn) -> Outcome:
+        """Wait until the system is ready, inject the fault, wait until it is felt, and heal it."""
+        series = turn.series
+        await self.wait(max(turn.not_before_ns, self._driver.now() + nanoseconds(turn.quiet_seconds)))
+        leader = await self._find_leader() if turn.awaits_takeover else None
+        outcome = Outcome(knew_leader=leader is not None)
+        starts = [step for step in turn.steps if is_fault_start(step.f)]
+        readings = [step for step in turn.steps if not is_fault_start(step.f)]
+        if watch := series.find_watch(starts[0]):
+            seconds = max(self._test.time_limit, _MOMENT_SECONDS_MIN)
+            if not await self._order(identify_fault(watch, watch.key, None), seconds):
+                return outcome
+        for start in starts:
+            completion, begin_ns = await self._order_fault(series, start), self._driver.now()
+            for reading in readings:
+                await self._order(reading)
+            wait = await self._hold(turn, FaultRecord.decode(completion.value), leader, begin_ns)
+            outcome.wait = outcome.wait or wait
+            outcome.seconds = max(outcome.seconds, (self._driver.now() - begin_ns) / 1e9)
+            if wait and wait.has_broken_promise:
+                raise Ended
+            if not (outcome.has_taken_over and leader):
+                break
+            leader = self._injector.get_polled_leader()
+        await self._order_fault(series, Operation(turn.kind.stop_operation_name))
+        for reading in readings:
+            await self._order(reading)
+        return outcome
+
+    async def _hold(
+        self, turn: Turn, record: FaultRecord, leader: str | None, begin_ns: int
+    ) -> TakeoverWait | None:
+        """Keep a fault until it is felt. Return the wait for a takeover, if there was one."""
+        test, fault = self._test, turn.series.fault
+        loss = Loss.assess(test, turn.kind, record, leader, turn.series.aims_at_leader)
+        if not (fault.until or (turn.awaits_takeover and loss.is_awaited)):
+            await self.wait(begin_ns + nanoseconds(max(turn.seconds, turn.min_seconds)))
+            return None
+        service_seconds = takeover.compute_service_seconds(test)
+        bound_seconds = max(takeover.compute_bound_seconds(test) + service_seconds, turn.min_seconds)
+        if fault.until and fault.duration:
+            service_seconds, bound_seconds = takeover.UNTIL_SERVICE_SECONDS, fault.duration
+        wait = TakeoverWait(
+            test,
+            self._driver,
+            self._service,
+            self._injector.get_polled_leader,
+            loss,
+            begin_ns,
+            quiet_seconds=turn.seconds,
+            min_seconds=turn.min_seconds,
+            bound_seconds=bound_seconds,
+            service_seconds=service_seconds,
+        )
+        await self.wait(math.inf, wait.is_over)
+        return wait
+
+    async def _find_leader(self) -> str | None:
+        """Return the first datacenter's leader. A system that names none in time is not asked again."""
+        if not self._names_leader:
+            return None
+        environment, datacenter = self._environment, self._test.options.split_by_datacenter()[0]
+        end_ns = self._driver.now() + nanoseconds(_LEADER_SECONDS)
+        while self._driver.now() < end_ns:
+            lookup = asyncio.ensure_future(
+                environment.lookups.find_leader(environment.system, environment.cluster, datacenter)
+            )
+            try:
+                await self.wait(math.inf, lookup.done)
+            finally:
+                lookup.cancel()
+            if not lookup.exception() and lookup.result():  # the nemesis reports a bug in the adapter
+                return lookup.result()
+        self._names_leader = False
+        return None
+
+    async def _await_prompt_recovery(self, latest_ns: float) -> bool:
+        settling = SettlingPoller(self._test, self._environment.cluster, self._driver)
+        settling.start(is_needed=True)
+        seconds = max(_PROMPT_RECOVERY_SECONDS, takeover.compute_service_seconds(self._test))
+        try:
+            return await self.wait(
+                min(self._driver.now() + nanoseconds(seconds), latest_ns),
+                lambda: settling.settled_ns is not None and self._service.is_serving_as_before(),
+            )
+        finally:
+            settling.cancel()
+
+    async def await_whole_recovery(self) -> None:
+        """Run the recovery phase."""
+        assert self._source is not None
+        self.clients, has_succeeded = await self._run_recovery_phase(gen.clients(self._source))
+        self._judged |= self._service.recovering
+        # A healthy system can also lack the evidence for a pass, for example because it is sold out.
+        is_failing = not (has_succeeded or self._service.is_serving_as_before())
+        self.has_failed_to_recover = is_failing or self._driver.problems.has_kind("recovery")
+        if self.has_failed_to_recover or self._source is None:
+            raise Ended
+        self._service.accept_present_service()
+        self._driver.begin_phase("faults")
+
+    async def _await_background_work(self, work: HasBackgroundWork, healed_ns: int, latest_ns: float) -> None:
+        """Repeat the checks until they show progress. Without any, the final checks have to decide."""
+        test, driver = self._test, self._driver
+        end_ns = healed_ns + nanoseconds(find_longest_recovery(test.system, test.options)[0])
+        while (checks := work.list_progress_checks(test)) and driver.now() < latest_ns:
+            for check in checks:
+                await self._order(check, orders=self._check_orders)
+            if work.has_work_moved(driver.recorder.read_history(), healed_ns):
+                return
+            if driver.now() >= end_ns:
+                raise Ended
+            waited_ns = driver.now() - healed_ns
+            await self.wait(driver.now() + max(nanoseconds(_PROGRESS_POLL_SECONDS), waited_ns / 8))
+
+    async def _order_fault(self, series: FaultSeries, operation: Operation) -> Op:
+        completion = await self._order(identify_fault(operation, series.key, operation.key))
+        assert completion is not None
+        return completion
+
+    async def _order(
+        self, operation: Operation, seconds: float | None = None, orders: list[Operation] | None = None
+    ) -> Op | None:
+        """Perform an operation beside the clients. Return its completion, or None after `seconds`."""
+        completions: list[Op] = []
+
+        def is_complete(event: Op) -> bool:
+            if event.f == operation.f and operation.key in (event.key, event.fault_id):
+                completions.append(event)
+            return bool(completions)
+
+        orders = self._fault_orders if orders is None else orders
+        orders.append(msgspec.structs.replace(operation, time=None))
+        end_ns = math.inf if seconds is None else self._driver.now() + nanoseconds(seconds)
+        await self._run(None if seconds is None else int(end_ns), is_complete)
+        return completions[0] if completions and completions[0].time < end_ns else None
+
+    async def _run(self, deadline_ns: int | None, stop_when: Callable[[Op], bool] | None = None) -> None:
+        driver = self._driver
+        if not self._must_end():
+            self._source = await driver.run_generator(
+                self._source, deadline=deadline_ns, stop_when=stop_when, await_clients=False
+            )
+        if self._must_end():
+            raise Ended
+
+    def _must_end(self) -> bool:
+        driver = self._driver
+        return self._source is None or driver.problems.must_stop() or driver.interpreter.has_unusable_client

@@ -1,0 +1,377 @@
+"""Chooses the faults that `harness.run.cycle` times, one after the other.
+
+Rules
+-----
+1. A run *owes* a whole cycle to each fault whose timing the user left open, and to each of its named targets.
+   Without targets, each service of an application gets one. The run goes past its time limit for them.
+   Further faults follow only while they fit.
+2. If no leader is known, a fault on the leader is repeated for each replica. Unless the user has aimed at the
+   leader, that ends with the first takeover. If the user has, and no loss disturbs the clients, each replica
+   is also lost for as long as a failover may take.
+3. A fault that has missed is tried again alone, unless the user has said when it starts.
+4. After a schedule with fixed times, a fault gets one more cycle if a restart may have hidden each of its
+   recoveries. Schedules that overlap on purpose are exempt.
+5. A failure detector gets a fault that outlasts its bound, and a promise of availability those that
+   `harness.run.absences` lists.
+6. The faults of a plan with `until` have one cycle each. An optional one is left out after a fault that
+   lasted its whole `duration`.
+"""
+
+from __future__ import annotations
+
+import itertools
+import math
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from dataclasses import replace
+
+from splitbrain.harness.faults.kinds import FaultKind
+from splitbrain.harness.faults.operations import is_fault_operation, is_fault_start
+from splitbrain.harness.faults.survival import Survival
+from splitbrain.harness.faults.timeline import Fault, collect_fault_names, list_effective_faults
+from splitbrain.harness.faults.wording import format_nodes
+from splitbrain.harness.generator import Operation, nanoseconds
+from splitbrain.harness.run import absences, evidence, takeover
+from splitbrain.harness.run.cycle import Ended, FaultCycle, Outcome, Turn
+from splitbrain.harness.run.driver import PhaseDriver
+from splitbrain.harness.run.first_success import compute_longest_wait_ns, is_ready_for_faults
+from splitbrain.harness.run.injection import FaultInjector
+from splitbrain.harness.run.live_service import LiveService
+from splitbrain.harness.systems.addresses import explain_fixed_addresses
+from splitbrain.harness.systems.declared import list_replicated_nodes
+from splitbrain.harness.test import FaultSeries, Test
+from splitbrain.harness.verdict import NO_TAKEOVER
+
+_LEAD_IN_SECONDS = 2.0
+_RETRIES = 3
+_RETRIED_FAULTS_MAX = 20
+"""If more faults have missed, none is tried again. Each is tried alone, so a long plan would take hours."""
+_AGEING_SECONDS_MAX = 600.0
+"""The longest wait for writes that are older than `loses`, unless the time limit is longer."""
+_QUIET_SECONDS = (0.2, 1.0)
+_LENGTH_FACTORS = (0.4, 1.2)
+"""The range by which the length of a further fault differs from that of the first."""
+
+
+def has_cycled_main_phase(test: Test) -> bool:
+    """Return whether the cycle times all faults. In the simulator, a seed draws the times of the first."""
+    timings = {series.timing for series in test.nemesis.series}
+    return timings == {"until"} or (timings == {"open"} and not test.is_simulated)
+
+
+def compute_longest_cycle_seconds(test: Test) -> float:
+    """Return how long one fault and the waits before it may take."""
+    bounds = [series.fault.duration or 0.0 for series in test.nemesis.series]
+    hold_seconds = max([takeover.compute_bound_seconds(test), test.long_fault_seconds, *bounds])
+    return _AGEING_SECONDS_MAX + hold_seconds + absences.compute_promise_seconds(test) if bounds else 0.0
+
+
+class TurnTaker:
+    """The order of one run's cycles."""
+
+    def __init__(
+        self,
+        test: Test,
+        driver: PhaseDriver,
+        cycle: FaultCycle,
+        injector: FaultInjector,
+        service: LiveService,
+        *,
+        shares_processors: bool,
+    ) -> None:
+        self._test, self._driver, self._cycle = test, driver, cycle
+        self._injector, self._service, self._shares_processors = injector, service, shares_processors
+        # A restart waits for a thorough recovery from the other faults, which the run's end has anyway.
+        self._series = sorted(
+            test.nemesis.series, key=lambda one: one.timing != "open" or not one.kind.needs_restart
+        )
+        self._turns = {series.name: _iter_turns(series) for series in self._series}
+        self._random = test.make_random_generator("turns")
+        self._limit_ns = nanoseconds(test.time_limit)
+        self._takeover_seconds = 0.0
+        """How long the longest fault with a takeover has lasted."""
+        self._lacks_takeover: set[str] = set()
+        """The faults that have waited in vain. Their later turns do not wait again."""
+
+    async def take_first_turns(self) -> int:
+        """Wait for the first success, and take the owed turns. Return when the main phase is to end,
+        or 0 if no further fault may follow."""
+        test, driver = self._test, self._driver
+        with suppress(Ended):
+            first = self._series[0].fault.trigger.start
+            await self._cycle.wait(nanoseconds(first or min(_LEAD_IN_SECONDS, test.time_limit / 10)))
+            due_ns = driver.now()
+            await self._cycle.wait(
+                due_ns + compute_longest_wait_ns(test), lambda: is_ready_for_faults(test, driver, due_ns)
+            )
+            self._limit_ns += driver.now() - due_ns
+            if self._series[0].timing == "until":
+                await self._take_planned_turns()
+                return 0
+            await self._take_owed_turns()
+            return self._limit_ns
+        return 0
+
+    async def take_owed_turns(self) -> None:
+        """Take the turns that a schedule with fixed times has left owing."""
+        with suppress(Ended):
+            await self._take_owed_turns()
+
+    async def take_further_turns(self) -> bool:
+        """Take turns until the next one would not end within the time limit.
+
+        Return True at once if the plan's own schedule is to fill that time, because its faults overlap.
+        """
+        rounds = itertools.chain.from_iterable(zip(*self._turns.values(), strict=False))
+        with suppress(Ended):
+            for number, drawn in enumerate(rounds):
+                seconds = drawn.seconds * self._random.uniform(*_LENGTH_FACTORS)
+                turn = replace(drawn, seconds=seconds, quiet_seconds=self._random.uniform(*_QUIET_SECONDS))
+                # A failure detector must also undo a reaction that it has only begun, so not all are long.
+                long = replace(turn, min_seconds=self._test.long_fault_seconds)
+                turn = long if number % 3 == 1 and self._driver.now() < self._find_latest_ns(long) else turn
+                latest_ns = self._find_latest_ns(turn)
+                await self._cycle.await_recovery(turn, latest_ns)
+                if self._driver.now() >= latest_ns:
+                    break
+                if self._test.nemesis.has_overlaps:
+                    return True
+                await self._perform(turn)
+        return False
+
+    def _find_latest_ns(self, turn: Turn) -> int:
+        """Return the last time at which a turn fits into the time limit."""
+        starts = sum(is_fault_start(step.f) for step in turn.steps)
+        seconds = self._takeover_seconds if _is_on_leader(turn) else 0.0
+        seconds = max(seconds or turn.seconds, self._takeover_seconds, turn.min_seconds)
+        return self._limit_ns - nanoseconds(starts * seconds + turn.quiet_seconds)
+
+    # --- What is owed
+
+    async def _take_planned_turns(self) -> None:
+        has_reached_bound = False
+        for number, series in enumerate(self._series):
+            fault = series.fault
+            if fault.is_optional and has_reached_bound:
+                continue  # it would only delay the final reads by as long again
+            turn = replace(
+                next(self._turns[series.name]),
+                seconds=self._test.system.get_fault_duration_seconds(self._test.options)
+                + takeover.UNTIL_SERVICE_SECONDS,
+                min_seconds=fault.min_duration or 0.0,
+                not_before_ns=absences.find_ready_ns(self._test, self._driver) if number else 0,
+                quiet_seconds=(fault.trigger.start or 0.0) if number else 0.0,
+            )
+            has_reached_bound = (await self._take(turn)).seconds >= (fault.duration or math.inf)
+
+    async def _take_owed_turns(self) -> None:
+        service, faults = self._service, self._list_effective_faults()
+        are_equal = self._test.options.roles.has_majority
+        for series in self._series:
+            own = [fault for fault in faults if fault.key == series.key]
+            # Among equal nodes, it does not matter which one a kind of fault has hit.
+            alike = [one for one in self._series if one.kind == series.kind] if are_equal else [series]
+            is_hidden = (service.recovered | service.recovering).isdisjoint(one.key for one in alike)
+            if series.timing == "open" and not self._has_had_whole_cycle(series, own):
+                await self._take_whole_cycles(series, is_first=not own)
+            elif own and is_hidden and series.timing != "overlapping":
+                for turn in itertools.islice(self._turns[series.name], 1):
+                    await self._take(replace(turn, awaits_takeover=False))
+        await self._retry_missed_faults()
+        await self._test_detection()
+        await self._test_availability()
+
+    def _has_had_whole_cycle(self, series: FaultSeries, faults: Sequence[Fault]) -> bool:
+        """Return whether the faults of a schedule were ready and felt by chance."""
+        if not faults or faults[-1].begin_ns < self._find_aged_ns(series.kind):
+            return False
+        has_new_leader = any(len({node for _, node in fault.leaders if node}) > 1 for fault in faults)
+        return has_new_leader or not self._may_need_takeover(series)
+
+    def _may_need_takeover(self, series: FaultSeries) -> bool:
+        test, roles = self._test, self._test.options.roles
+        has_failover = series.kind.isolates_nodes and roles.has_majority and roles.has_replicas
+        may_hit_leader = series.aims_at_leader or not series.fault.words
+        return has_failover and may_hit_leader and len(test.nodes) > 1 and not test.workload.is_passive
+
+    async def _take_whole_cycles(self, series: FaultSeries, *, is_first: bool) -> None:
+        """Apply rules 1 and 2."""
+        count = len(series.fault.variants) if series.has_alternatives and is_first else 1
+        turns = [*itertools.islice(self._turns[series.name], max(1, count))]
+        if turns and (nodes := self._list_service_nodes(series)):
+            turns = [replace(turns[0], steps=[Operation(turns[0].steps[0].f, node)]) for node in nodes]
+        aged_ns = self._choose_first_start_ns(series.kind)
+        for number, turn in enumerate(turns):
+            is_long = series.kind.isolates_nodes and not number
+            long_seconds = self._test.long_fault_seconds * is_long
+            steps = turn.steps[:1] if long_seconds else turn.steps
+            first = replace(turn, steps=steps, min_seconds=long_seconds, not_before_ns=aged_ns)
+            if _is_on_leader(turn) and (series.aims_at_leader or self._may_need_takeover(series)):
+                await self._hit_leader(first)
+            else:
+                await self._take(first)
+
+    def _list_service_nodes(self, series: FaultSeries) -> list[str]:
+        """Return a replica of each service of an application, if the user has left the targets open."""
+        test, roles, kind = self._test, self._test.options.roles, series.kind
+        if roles.has_majority or series.fault.words or series.fault.links or not kind.isolates_nodes:
+            return []
+        victims = set(Survival(roles.survives).list_survivors(test.nodes, kind.name))
+        if kind.changes_addresses:
+            victims -= set(explain_fixed_addresses(test.system, test.options))
+        services = (sorted(victims.intersection(hosts)) for hosts in roles.services.values())
+        return [self._random.choice(nodes) for nodes in services if nodes]
+
+    async def _hit_leader(self, turn: Turn) -> None:
+        test, is_aimed = self._test, turn.series.aims_at_leader
+        declared = test.options.roles.failover_seconds
+        lengths = [max(turn.seconds, declared + takeover.compute_service_seconds(test) if declared else 0.0)]
+        if is_aimed and not declared:  # clients need not notice the loss of a leader that they still reach
+            lengths.append(takeover.compute_bound_seconds(test))
+        for seconds in lengths:
+            has_taken_over = False
+            for _ in list_replicated_nodes(test.options) or test.nodes[:1]:
+                outcome = await self._take(replace(turn, seconds=seconds))
+                has_taken_over |= outcome.has_taken_over
+                is_open = outcome.wait is not None and not has_taken_over
+                if outcome.knew_leader or outcome.was_in_vain or not (is_aimed or is_open):
+                    return
+                turn = replace(turn, min_seconds=0.0)
+            if not is_open:
+                return
+
+    def _find_aged_ns(self, kind: FaultKind) -> int:
+        """Return from when on a fault of this kind must keep some writes, in spite of `loses`."""
+        if not (window_ns := _find_loss_window_ns(self._test, kind)):
+            return 0
+        window_ns += nanoseconds(takeover.compute_service_seconds(self._test))
+        since_ns = self._service.first_success_ns or 0
+        for fault in self._list_effective_faults():
+            is_early = fault.begin_ns < since_ns + window_ns
+            if is_early and _find_loss_window_ns(self._test, fault.kind_definition):
+                since_ns = fault.end_ns  # it may have taken all earlier writes
+        return since_ns + window_ns
+
+    def _choose_first_start_ns(self, kind: FaultKind) -> int:
+        """Return when a kind's first fault may start, or report that the wait for old writes is too long."""
+        if _find_loss_window_ns(self._test, kind) <= max(self._limit_ns, nanoseconds(_AGEING_SECONDS_MAX)):
+            return self._find_aged_ns(kind)
+        message = (
+            f"No write was older than `loses` at a fault {kind.name}, so durability was not tested. "
+            f"A run waits at most {_AGEING_SECONDS_MAX:g} s for that: lower `loses`, or raise --time-limit "
+            "above it."
+        )
+        self._driver.problems.add("doubt", message, code="no-old-write")
+        return 0
+
+    async def _retry_missed_faults(self) -> None:
+        by_name = {series.name: series for series in self._series if series.may_repeat}
+        for attempt in range(_RETRIES):
+            effective = collect_fault_names(self._list_effective_faults())
+            unmet = (names & by_name.keys() for names in self._test.nemesis.asked if not names & effective)
+            missed = [min(names) for names in unmet if names]
+            for name in missed if len(missed) <= _RETRIED_FAULTS_MAX else ():
+                for turn in itertools.islice(self._turns[name], 1):
+                    factor = 2**attempt if turn.series.timing == "open" else 1
+                    await self._take(replace(turn, seconds=turn.seconds * factor, awaits_takeover=False))
+
+    async def _test_detection(self) -> None:
+        faults = self._injector.build_history()
+        if start := evidence.choose_long_fault(self._test, faults):
+            seconds = evidence.compute_long_fault_seconds(self._test, faults)
+            await self._take(self._build_added_turn(start, seconds, awaits_takeover=False))
+
+    async def _test_availability(self) -> None:
+        if not absences.map_targets(self._test):
+            return
+        planner = absences.AbsencePlanner(self._test, shares_processors=self._shares_processors)
+        while fault := planner.choose_fault(self._driver.recorder.read_history()):
+            start = fault.build_start(self._test.nodes)
+            turn = self._build_added_turn(start, fault.seconds, awaits_takeover=not fault.is_exact)
+            await self._take(replace(turn, not_before_ns=fault.not_before_ns))
+
+    def _build_added_turn(self, start: Operation, seconds: float, *, awaits_takeover: bool) -> Turn:
+        """Return a turn on chosen victims. It has no key, so the plan does not choose them again."""
+        name = start.f.removeprefix("start-")
+        series = next(one for one in self._series if one.kind.name == name)
+        least_seconds = seconds or takeover.compute_service_seconds(self._test)
+        return Turn(replace(series, key=None), [start], least_seconds, seconds, awaits_takeover)
+
+    # --- One turn
+
+    async def _take(self, turn: Turn) -> Outcome:
+        if self._service.recovering and turn.series.timing != "until":
+            turn = replace(turn, quiet_seconds=self._random.uniform(*_QUIET_SECONDS))
+        await self._cycle.await_recovery(turn)
+        end_ns = max(self._driver.now(), turn.not_before_ns) + nanoseconds(turn.seconds)
+        if self._driver.phase != "main" or end_ns > self._limit_ns:
+            is_late = end_ns > self._limit_ns and turn.series.timing != "until"
+            self._driver.begin_phase("overtime" if is_late else "faults")
+        return await self._perform(turn)
+
+    async def _perform(self, turn: Turn, *, may_repeat: bool = True) -> Outcome:
+        series, has_had_takeover = turn.series, bool(self._takeover_seconds)
+        if series.name in self._lacks_takeover:
+            turn = replace(turn, awaits_takeover=False)
+        outcome = await self._cycle.perform(turn)
+        if outcome.has_taken_over and not turn.min_seconds:
+            self._takeover_seconds = max(self._takeover_seconds, outcome.seconds)
+        if not (outcome.wait and outcome.was_in_vain):
+            return outcome
+        if outcome.wait.loss.is_required and has_had_takeover and may_repeat and series.timing != "until":
+            await self._cycle.await_whole_recovery()  # the last victim may not have caught up yet
+            return await self._perform(turn, may_repeat=False)
+        self._lacks_takeover.add(series.name)
+        if outcome.wait.loss.is_required:
+            message = _describe_missing_takeover(self._test, turn, outcome.wait.loss, outcome.seconds)
+            self._driver.problems.add("doubt", message, code=NO_TAKEOVER)
+        return outcome
+
+    def _list_effective_faults(self) -> list[Fault]:
+        return list_effective_faults(self._injector.build_history())
+
+
+def _iter_turns(series: FaultSeries) -> Iterator[Turn]:
+    """Yield the faults of the series' schedules without their times. A constant fault yields none."""
+    for number in itertools.count():
+        operations = series.draw(number)
+        readings = [*{one.f: one for one in operations if not is_fault_operation(one.f)}.values()]
+        turns, starts = [], list[Operation]()
+        for operation in filter(lambda one: is_fault_operation(one.f), operations):
+            if is_fault_start(operation.f):
+                starts.append(operation)
+            elif starts:
+                seconds = ((operation.time or 0) - (starts[0].time or 0)) / 1e9
+                turns.append(Turn(series, [*starts, *readings], seconds / len(starts)))
+                starts = []
+        if not turns:
+            return
+        yield from turns
+
+
+def _find_loss_window_ns(test: Test, kind: FaultKind) -> int:
+    """Return the longest `loses` that applies to a kind of fault, or 0."""
+    applies = {"crash": kind.needs_restart, "power cut": kind.loses_unsynced, "failover": True}
+    exemptions = test.promise.unless if test.promise else ()
+    windows = (one.window_seconds for one in exemptions if one.only_loses_writes and applies[one.after])
+    return nanoseconds(max(filter(None, windows), default=0))
+
+
+def _is_on_leader(turn: Turn) -> bool:
+    value = turn.steps[0].value
+    words = value if isinstance(value, list | tuple) else [value]
+    return any(word in ("leader", "succession") for word in (*words, *turn.series.fault.all_victims))
+
+
+def _describe_missing_takeover(test: Test, turn: Turn, loss: takeover.Loss, seconds: float) -> str:
+    slower, none = "set `failover` in the system file", "write `without = []` under [available]"
+    if not takeover.has_system_file(test):
+        slower = "return its time from `get_fault_duration_seconds`"
+        none = "return `AvailabilityPromise(without=())` from `get_availability_promise`"
+    if turn.series.fault.until:
+        slower += " and raise the fault's `duration`"
+    victims = f"the leader {loss.leader}" if loss.leader else format_nodes(sorted(loss.away))
+    return (
+        f"No other node took over in the {seconds:.0f} s of the fault {turn.kind.name} on {victims}, so no "
+        f"failover was tested. If the system needs longer, {slower}. If it has no failover, {none}."
+    )
