@@ -102,7 +102,8 @@ class Planner:
     def _build_rerun_row(self, entry: EntryRecord) -> Row:
         """Return the row of a trial's reruns. Its worker decides how many of them fit (`night.reruns`)."""
         draw = partial(Trial, entry, parse_entry_options(entry, self._root))
-        return Row(f"reruns of {entry.seed}", "first", Tier.RERUNS, 0.0, draw)
+        seconds = entry.trial_runs[0].seconds or 0.0
+        return Row(f"reruns of {entry.seed}", "first", Tier.RERUNS, 0.0, draw, rerun_seconds=seconds)
 
     def _count_seconds(self, overhead: float) -> defaultdict[Activity, float]:
         """Return each activity's time, without the reruns. These have a share of their own."""

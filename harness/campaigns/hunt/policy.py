@@ -8,7 +8,7 @@ free slot, and starts the one that `choose` returns. Each row belongs to one act
     first     FAILOVER    for the leader, or else the equal nodes, and then for each service with replicas:
                           a cut under each of up to three workloads, then a crash under each, then a freeze
               DEPENDENCY  the crash of each service that has callers and no replicas
-              RERUNS      the reruns of a new failure
+              RERUNS      the reruns of a new failure; they go before all other rows when time gets short
     cells     OUTAGE      the long outage of each such service, and then the freeze of each
               ELECTION    the leader's cut from a service's replicas and then from all; then as FAILOVER:
                           partial cuts, one-way cuts, and a cut under three more workloads
@@ -63,6 +63,8 @@ class Policy:
     """The weight in the search of any row but a named plan. All named plans together have 1."""
     trials_per_recording: int = 3
     """A recording of crash images is cheap when it starts, but its checks will fill the machine."""
+    rerun_reserve: float = 3.0
+    """A failure waits for its reruns only while this many times its trial's length remains for them."""
 
     def compute_share(self, row: Row) -> float:
         share: float = getattr(self, {"first": "cells", "requests": "search"}.get(row.activity, row.activity))
@@ -90,6 +92,8 @@ class Row:
     is_repeat: bool = False
     """Whether it would mostly show what is known: its places have all been tried, or its cell's workload has
     failed already, and another promise has not."""
+    rerun_seconds: float = 0.0
+    """For the reruns of a failure, how long its trial has taken."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,6 +120,18 @@ def choose(
     """
     if room.crowd and 2 * room.running >= room.crowd:
         return None  # or the second attempt would lose its verdict too
+    row = _choose_by_priority(rows, spent, room, policy)
+    reruns = [one for one in rows if one.rerun_seconds]
+    reserve = policy.rerun_reserve * sum(one.rerun_seconds for one in reruns)
+    # No other slot may become free before the row's trial ends.
+    if row and reruns and (room.is_late or row.seconds + reserve > room.seconds):
+        return reruns[0]
+    return row
+
+
+def _choose_by_priority(
+    rows: Sequence[Row], spent: Mapping[Activity, float], room: Room, policy: Policy
+) -> Row | None:
     may_record = policy.trials_per_recording * room.recordings <= room.running
     fitting = [
         row for row in rows if row.seconds <= room.seconds and (may_record or row.activity != "images")

@@ -7,8 +7,9 @@ Rules
 -----
 1. A hunt's record grows long, so trials that have not failed are saved in batches.
 2. Trials are cut off soon after the budget (`harness.workers.cutoff`). A night's runs are finished.
-3. On this machine, a failed trial runs only its control. Its reruns are a row of the planner's table, also
+3. On this machine, a failed trial runs at most its control. Its reruns are a row of the planner's table, also
    after the hunt is resumed.
+4. A failure from the first `_EARLY_SHARE` of the budget gets one rerun, even if that delays the cut-off.
 """
 
 from __future__ import annotations
@@ -36,6 +37,9 @@ _TRIAL_FREE_DISK_BYTES = 1 << 30
 they cannot, which a hunt would report as a bug."""
 _POLL_SECONDS = 0.25
 """How often a hunt asks whether its machines have room for another trial."""
+_EARLY_SHARE = 0.6
+_RERUN_SLACK = 1.5
+"""How many times as long as its trial the rerun of an early failure may take."""
 
 
 class HuntScheduler(scheduler.Scheduler):
@@ -114,7 +118,11 @@ class HuntScheduler(scheduler.Scheduler):
             return replace(job, defers_reruns=self._defers_reruns)
         self._confirming.add(number)
         # A cross-check may have changed the faults of a trial that has run, so the worker reads its options.
-        return replace(job, options=None, is_resumed=number in self._earlier_runs)
+        job = replace(job, options=None, is_resumed=number in self._earlier_runs)
+        if job.is_resumed or entry.judged_seconds > _EARLY_SHARE * self.record.budget_seconds:
+            return job
+        needed = _RERUN_SLACK * (entry.trial_runs[0].seconds or 0.0)
+        return replace(job, overtime_seconds=max(job.overtime_seconds, needed - job.seconds))
 
     def _save_record(self) -> None:
         if self.record.finished and self.record.hunt and (checklist := self.record.hunt.checklist):

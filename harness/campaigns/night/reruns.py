@@ -4,13 +4,14 @@ Rules
 -----
 1. `harness.campaigns.shrinking.search` chooses the reruns. Each candidate gets one attempt.
 2. All reruns of a hunt share `BUDGET_SHARE` of its workers' time. A rerun begins only if it is expected to
-   fit into that share and into the hunt's budget.
+   fit into that share and into the hunt's budget. A trial's first rerun only has to end before the cut-off,
+   because a long trial may exceed the whole share.
 3. A cause leaves up to a third of the remaining share to later causes, and less as the hunt nears its end.
    Only its first rerun may use that reserve.
 4. If no script can express a trial, its seed is rerun until it fails, with all its faults. So is that of a
    cell with one fault, and that of a resumed trial, whose stored history and scenario are not trusted.
 5. A control repeats the trial without faults, because a mistake in the system's description looks like a bug.
-   It comes first, unless it would leave the reruns no time.
+   It comes first, unless it might leave no time for a rerun. It then follows the first one.
 6. A night has other entries waiting, so it only repeats the seed once.
 """
 
@@ -56,7 +57,7 @@ from splitbrain.harness.store.signatures import list_keys
 BUDGET_SHARE = 0.2
 _RESERVE = 1 / 3
 _LATE_TRIALS = 3
-"""With time left for fewer trials than this, the reruns go before the control."""
+"""With time left for fewer trials than this, a rerun goes before the control."""
 _RUNS_MAX = 20
 """The most reruns for one cause. A long hunt's share would allow hundreds, which is the job of `shrink`."""
 
@@ -69,9 +70,13 @@ class RerunBudget:
     """The hunt's share for reruns, less what other trials have used."""
     hunt_left: float
     hunt_total: float
+    overtime: float
+    """The time from the end of the hunt's budget to the cut-off."""
 
     def compute_limit(self, spent: float, spent_on_cause: float) -> float:
         """Return how long the next rerun may take. The trial's reruns have taken `spent` so far."""
+        if not spent and self.hunt_left > 0:
+            return self.hunt_left + max(0.0, self.overtime)
         left = self.share - spent
         if spent_on_cause:
             kept = 1 - _RESERVE * min(1.0, self.hunt_left / self.hunt_total)
@@ -97,17 +102,14 @@ class Confirmation:
     def confirm(self, keys: Sequence[str], *, defers_reruns: bool = False) -> None:
         """Confirm these failures, and write their counts into the reports. Raises the errors of a run.
 
-        With `defers_reruns`, only the control runs, and the entry's `unfinished_causes` are left for later.
+        With `defers_reruns`, at most the control runs. The entry's `unfinished_causes` are left for later.
         """
         entry = self._entry
         first = entry.trial_runs[0]
         entry.fault_count = sum(first.trial.faults.values()) if first.trial else 0
         entry.unfinished_causes = [*keys]
-        steps = [self._run_control] if defers_reruns else [self._run_control, self._narrow_all]
-        if self.runs.seconds_left < _LATE_TRIALS * (first.seconds or 0.0):
-            steps.reverse()
         try:
-            for step in steps:
+            for step in self._list_steps(first.seconds or 0.0, defers_reruns=defers_reruns):
                 own_runs = entry.runs[self._earlier_runs :]
                 if not self.runs.is_stopped and (not own_runs or own_runs[-1].trial is not None):
                     step()
@@ -119,6 +121,11 @@ class Confirmation:
                 record, smallest = count_repeats(entry, key)
                 directory = self._root / str(smallest.folder) if smallest else None
                 RepeatedFailure(record, self._root / str(first.folder), directory).write()
+
+    def _list_steps(self, trial_seconds: float, *, defers_reruns: bool) -> list[Callable[[], None]]:
+        if self.runs.seconds_left < _LATE_TRIALS * trial_seconds:
+            return [] if defers_reruns else [self._rerun_once, self._run_control, self._narrow_all]
+        return [self._run_control] if defers_reruns else [self._run_control, self._narrow_all]
 
     def _run_control(self) -> None:
         entry = self._entry
@@ -132,15 +139,18 @@ class Confirmation:
                 key for key in entry.unfinished_causes if judge_run(control, key) != "failed"
             ]
 
+    def _rerun_once(self) -> None:
+        self._narrow(self._entry.unfinished_causes[0], runs_max=1)
+
     def _narrow_all(self) -> None:
         for cause in [*self._entry.unfinished_causes]:
             if self._narrow(cause):
                 self._entry.unfinished_causes.remove(cause)
 
-    def _narrow(self, cause: str) -> bool:
+    def _narrow(self, cause: str, runs_max: int = _RUNS_MAX) -> bool:
         """Rerun the trial with ever fewer faults. Return False if the time ran out first."""
         builder, spent_before = self._create_builder(cause), self._entry.rerun_seconds
-        search = self._create_search(builder)
+        search = self._create_search(builder, runs_max)
         for candidate, run in self._done:
             search.add_result(candidate.rebind(builder) if builder else candidate, judge_run(run, cause))
         while True:
@@ -155,15 +165,18 @@ class Confirmation:
                 return False
             search.learn(rerun, judge_run(run, cause), run.seconds or 0.0, self._list_missed(script, run))
 
-    def _create_search(self, builder: Builder | None) -> Search:
+    def _create_search(self, builder: Builder | None, runs_max: int) -> Search:
         main_seconds = 0.0 if self.runs.is_simulated else self._measure_time_limit() / self._record.speed
         first = [Candidate(None, (), main_seconds, attempts_max=1 if self.runs.is_simulated else RERUNS)]
         if builder is not None:
             self._entry.fault_count, first = len(builder.suspects), builder.list_first()
         # The first run may also have compiled and measured, so the latest is the better guide.
-        past = self._done[-1][0].seconds if self._done else main_seconds
-        overhead = max(0.0, (self._entry.runs[-1].seconds or 0.0) - past)
-        return Search(first, Budget(runs_max=_RUNS_MAX), _list_smaller, overhead=overhead)
+        planned, latest = main_seconds, self._entry.runs[-1]
+        if self._done:
+            candidate, latest = self._done[-1]
+            planned = candidate.seconds
+        overhead = max(0.0, (latest.seconds or 0.0) - planned)
+        return Search(first, Budget(runs_max=runs_max), _list_smaller, overhead=overhead)
 
     def _measure_time_limit(self) -> float:
         """Return the trial's time limit. If that was only a bound, return how long the trial has taken."""

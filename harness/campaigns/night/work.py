@@ -214,7 +214,7 @@ class EntryRunner:
         share = reruns.BUDGET_SHARE * known.budget_seconds * self._job.workers - known.rerun_seconds
         if self._job.is_remote:  # another machine does not see what the other workers spend meanwhile
             share /= self._job.workers
-        return reruns.RerunBudget(share, runs.seconds_left, known.budget_seconds)
+        return reruns.RerunBudget(share, runs.seconds_left, known.budget_seconds, self._job.overtime_seconds)
 
 
 def classify_missing_dependency(options: RunOptions) -> str:

@@ -542,11 +542,11 @@ def test_a_failover_is_rerun_if_it_was_quick_although_its_bound_is_long(script, 
     assert last(tmp_path).entries[0].rerun_seconds
 
 
-def test_all_causes_share_a_fifth_of_the_budget(script, tmp_path, timed, capsys):
+def test_beyond_its_first_rerun_a_cause_shares_a_fifth_of_the_budget(script, tmp_path, timed, capsys):
     script += [LOST, VALID, VALID, PANIC, VALID, ("invalid", "Gap")]
     timed.seconds = 200
     assert main([*HUNT, "--trials=3"]) == 1
-    assert [entry.rerun_seconds for entry in last(tmp_path).entries] == [400, 200, 0]
+    assert [entry.rerun_seconds for entry in last(tmp_path).entries] == [400, 200, 200]
     assert capsys.readouterr().out.count("The time for reruns ran out") == 3
 
 
