@@ -38,7 +38,6 @@ from splitbrain.harness.options.fault_plans import describe_with_plan_line
 from splitbrain.harness.options.numbers import parse_count
 from splitbrain.harness.store import KEPT, StoreError
 from splitbrain.harness.store import night as record
-from splitbrain.harness.store.fallback import format_fallback_notices
 from splitbrain.harness.store.location import find_default_store
 from splitbrain.harness.store.night import EntryRecord, NightRecord, NightRecordWriter
 from splitbrain.harness.trust import TrustRequired
@@ -136,7 +135,6 @@ def _list_or_run_night(options: argparse.Namespace, resources: ExitStack) -> int
                 print_line(
                     " ".join(filter(None, [_format_entry_name(entry), _format_scheduling_reason(entry)]))
                 )
-            _print_fallback_notices([night, *hunts])
             return 0
         with explain_failed_start(root):
             machines = resources.enter_context(open_worker_pool(options))
@@ -275,7 +273,6 @@ def _run_night(
     entries = scheduler.record.entries
     planned = f"{pluralize(len(entries), 'run')} planned" if entries else "Only hunts planned"
     print_line(f"{planned}, {scheduler.compute_remaining_seconds() / 60:.0f} min: {writer.folder}")
-    _print_fallback_notices([scheduler.record])
     run_hunts()
     for entry in scheduler.run_entries():
         # The summary counts these, which may be hundreds.
@@ -289,12 +286,6 @@ def _print_summary(view: NightView, folder: Path, *, is_verbose: bool) -> None:
     summary = format_night_summary(view, partial(list_trust_flags, view), is_verbose=is_verbose)
     for line in ["", *summary, "", f"Index: {folder / 'index.html'}"]:
         print_line(line)
-    _print_fallback_notices(view.records)
-
-
-def _print_fallback_notices(records: Iterable[NightRecord]) -> None:
-    for notice in format_fallback_notices(cause for one in records for cause in one.list_fallbacks()):
-        print_line(notice)
 
 
 def format_entry_outcome(entry: EntryRecord) -> str:

@@ -6,9 +6,10 @@ Rules
 -----
 1. Every planned entry and every hunt gives a verdict or a `Reason`. The most severe reason decides.
 2. A night that is running or was stopped is no pass, and neither is one without any verdict.
-3. A run that the budget, the options or the absence of a built-in system leaves out is only named. The user's
-   own system must start, and simulated runs do not stand in for all the real ones.
-4. Each hunt needs verdicts of its own (`harness.judge.hunts`), unless its built-in system is absent.
+3. A run that the budget, the options or the absence of a built-in system leaves out is only named. But each
+   system of a night file needs a run, the user's own must start, and simulated runs do not stand in for all
+   the real ones.
+4. Each hunt needs verdicts of its own (`harness.judge.hunts`), unless it is left out as in rule 3.
 5. A hunt that had to give up counts as a failed set-up, unless it has found a failure.
 """
 
@@ -85,9 +86,21 @@ def judge_night(
         reasons.append(Reason("no-world", entry=missing))
     if not (any(entry.outcomes for entry in entries) or any(run.outcome for run in other_runs)):
         reasons.append(Reason("nothing-tested", entry=next(iter(entries), None)))
+    elif any(record.plan.path for record in records):
+        reasons += (Reason("untested-system", entry=entry) for entry in _list_untested_systems(entries))
     codes = get_args(Code)
     reasons.sort(key=lambda reason: (WEIGHT.index(reason.outcome), codes.index(reason.code)))
     return NightJudgement(combine_reasons(reasons), reasons)
+
+
+def _list_untested_systems(entries: Sequence[EntryRecord]) -> list[EntryRecord]:
+    """Return a skipped entry for each system without any run. The survey covers only what is installed."""
+    tested = {entry.system for entry in entries if entry.outcomes}
+    first_skips: dict[str, EntryRecord] = {}
+    for entry in entries:
+        if entry.state == "skipped" and entry.known is None and entry.system not in tested:
+            first_skips.setdefault(entry.system, entry)
+    return [*first_skips.values()]
 
 
 def _judge_entry(entry: EntryRecord) -> Iterator[Reason]:

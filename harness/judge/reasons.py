@@ -28,6 +28,7 @@ Code = Literal[
     "no-verdict",
     "unfinished",
     "nothing-tested",
+    "untested-system",
     "absent",
     "out-of-time",
     "excluded",

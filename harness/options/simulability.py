@@ -29,8 +29,14 @@ def require_simulable_options(options: RunOptions) -> None:
         ("--assertions", options.assertions),
         ("--speed", options.speed != 1),
     ):
-        if is_given and options.fallback:
-            raise _build_refusal(subject, options)
+        if is_given:
+            forbid_fallback(subject, options)
+
+
+def forbid_fallback(subject: str, options: RunOptions) -> None:
+    """Raise WrongOption if the options fell back to the simulator. `subject` needs real processes."""
+    if options.fallback:
+        raise _build_refusal(subject, options)
 
 
 def require_simulable_system(options: RunOptions) -> None:

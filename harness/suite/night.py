@@ -20,13 +20,12 @@ from splitbrain.harness.options import read_options
 from splitbrain.harness.options.fault_plans import format_plan_id
 from splitbrain.harness.store import StoreError
 from splitbrain.harness.store import night as record
-from splitbrain.harness.store.fallback import format_fallback_notices
 from splitbrain.harness.store.night import EntryRecord
 from splitbrain.harness.suite.run import explain_failure, record_outcome, xfail_if_open
 from splitbrain.harness.terminal import make_lines_printable
 from splitbrain.harness.workers.local import LocalPool
 
-_PROVISIONAL = ("no-world", "nothing-tested")
+_PROVISIONAL = ("no-world", "nothing-tested", "untested-system")
 
 
 class PytestNightRunner:
@@ -53,7 +52,6 @@ class PytestNightRunner:
         return [
             f"splitbrain: a night of {len(self.tests)} runs, {minutes:.0f} minutes at most, in parallel; "
             f"results in {self.root.resolve()}",
-            *(f"splitbrain: {notice}" for notice in format_fallback_notices(self._record.list_fallbacks())),
         ]
 
     def run_until_entry_finishes(self, entry: EntryRecord, session: pytest.Session) -> EntryRecord:

@@ -96,29 +96,29 @@ def test_a_run_that_names_the_simulator_has_no_notice(run_in_container, tmp_path
     assert NOTICE not in done.stdout + summary
 
 
+def test_a_hunt_says_why_it_was_simulated(run_in_container, tmp_path):
+    done = run_in_container("hunt", *SMALL, "--trials=1")
+    assert NOTICE in done.stdout.partition("1 trial in")[2], done.stdout + done.stderr
+    assert_every_file_has_the_cause(tmp_path / "store")
+
+
 @pytest.mark.parametrize(
-    "command", [("night", "night.toml"), ("test", "--nightly", "--plan=night.toml")], ids=["night", "pytest"]
+    ("command", "table", "code"),
+    [
+        (("night", "night.toml"), RUNS, 64),
+        (("night", "night.toml"), RUNS + 'world = "sim"', 0),
+        (("night", "night.toml"), RUNS.replace("runs", "hunts"), 64),
+        (("night",), "", 64),
+        (("test", "--nightly", "--plan=night.toml"), RUNS, pytest.ExitCode.USAGE_ERROR),
+    ],
+    ids=["run", "simulated", "hunt", "built-in", "pytest"],
 )
-@pytest.mark.nightly(keep=1)
-def test_a_night_says_why_it_was_simulated(run_in_container, tmp_path, command):
-    (tmp_path / "night.toml").write_text(RUNS)
+@pytest.mark.nightly(keep=2)
+def test_a_night_does_not_fall_back(run_in_container, tmp_path, command, table, code):
+    (tmp_path / "night.toml").write_text(table)
     done = run_in_container(*command)
-    assert done.returncode == 0, done.stdout
-    after = 1 if command[0] == "night" else 3  # the outcome; or the index, the outcome and pytest's count
-    assert NOTICE in done.stdout.splitlines()[-1 - after], done.stdout
-    assert_every_file_has_the_cause(tmp_path / "store")
-
-
-@pytest.mark.parametrize(
-    "command", [("hunt", *SMALL, "--trials=1"), ("night", "night.toml")], ids=["alone", "night"]
-)
-@pytest.mark.nightly(keep=1)
-def test_a_hunt_says_why_it_was_simulated(run_in_container, tmp_path, command):
-    (tmp_path / "night.toml").write_text(RUNS.replace("runs", "hunts") + "trials = 1\n")
-    done = run_in_container(*command, "--seed=1")
-    summary = "1 trial in" if command[0] == "hunt" else "Index:"
-    assert NOTICE in done.stdout.partition(summary)[2], done.stdout + done.stderr
-    assert_every_file_has_the_cause(tmp_path / "store")
+    assert done.returncode == code, done.stdout + done.stderr
+    assert ('a night without world = "sim" needs real processes' in done.stderr) == bool(code)
 
 
 @pytest.mark.parametrize(

@@ -34,7 +34,7 @@ def create_hunt_records(plan: Plan, seed: int) -> list[NightRecord]:
             space = build_trial_space(hunt.options, is_local=False)
             records.append(
                 session.create_hunt_record(
-                    space, hunt.budget_seconds, seed, hunt.trials_max, hunt.fallback, hunt.checklist
+                    space, hunt.budget_seconds, seed, hunt.trials_max, checklist=hunt.checklist
                 )
             )
         except (PlanError, WrongOption, UnknownName, SetupError) as error:

@@ -43,6 +43,7 @@ _WORDS: Mapping[Code, tuple[str, str]] = {
     "no-verdict": ("{nothing}, but some runs had no verdict", "A run has no verdict."),
     "unfinished": ("{nothing}, but some runs did not finish", "A run did not finish."),
     "nothing-tested": ("Nothing was tested", "No run has come to a verdict."),
+    "untested-system": ("{nothing}, but {system} was not tested", "{system} got no run."),
     "absent": ("", "{system} is not available on this machine."),
     "out-of-time": ("", "A run did not fit into the budget."),
     "excluded": ("", "A run was left out."),
@@ -63,7 +64,7 @@ def describe_reason(reason: Reason, *, is_lone_hunt: bool) -> str:
     sentence = _WORDS[reason.code][1].format(**_list_fields(reason, is_lone_hunt=is_lone_hunt))
     detail = (reason.entry.reason or reason.entry.summary).strip().partition("\n")[0] if reason.entry else ""
     is_out_of_time = reason.entry is not None and reason.entry.reason_code == OUT_OF_TIME
-    if reason.code == "nothing-tested" and is_out_of_time:
+    if reason.code in ("nothing-tested", "untested-system") and is_out_of_time:
         return f"{sentence} Raise the budget."
     if any(name.startswith(AVAILABLE) for name in reason.names):
         return f"{sentence} {AVAILABILITY_ADVICE}"

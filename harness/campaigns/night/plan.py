@@ -31,6 +31,7 @@ Rules
 4. A fault plan's file is relative to this file. Entries store its text, so resuming needs neither file.
 5. Simulated seeds draw the cluster and the read mode, unless `nodes` is set. `reads` fixes the mode.
 6. An option that contradicts a claim's command, such as `--nodes=9`, leaves that claim untested.
+7. No table falls back to the simulator. On a machine without real processes, each must name its world.
 """
 
 from __future__ import annotations
@@ -71,6 +72,7 @@ from splitbrain.harness.options import (
     parse_run_options,
     read_options,
     resolve,
+    simulability,
     validate,
 )
 from splitbrain.harness.options.fault_plans import describe_with_plan_line, read_plan_text
@@ -134,8 +136,6 @@ class PlannedHunt:
     trials_max: int | None
     nemesis: str = ""
     """As the user gave it. If it is a file, `options` has its text."""
-    fallback: str = ""
-    """`HuntRecord.fallback`."""
     checklist: Mode | None = None
 
 
@@ -198,8 +198,7 @@ def read(path: Path | None, given: Sequence[str], seed: int) -> Plan:
         for number, table in enumerate(runs, 1):
             try:
                 for entry in _build_entries_from_table(table, given, directory, seed):
-                    first = entries.setdefault(entry.key, entry)
-                    first.fallback = first.fallback or entry.fallback
+                    entries.setdefault(entry.key, entry)
             except (PlanError, WrongOption, UnknownName) as error:
                 raise PlanError(f"[[runs]] number {number}: {error}") from error
         if survey:
@@ -253,7 +252,7 @@ def _build_claim_entries(overrides: Sequence[str], seed: int) -> Iterator[EntryR
 
     for test in (*claims.TESTS, claims.READDRESS):
         with suppress(PlanError, WrongOption, UnknownName):
-            options, _ = resolve.fill_in_world(parse_run_options([*test.arguments, *overrides], "test"))
+            options = _fill_in_world(parse_run_options([*test.arguments, *overrides], "test"))
             is_wanted = test.workload in workloads.parse_workload_names(options.workload or "all")
             if is_wanted and test.is_run_by(_describe_entry(options, test.workload, seed)):
                 options = replace(options, workload=test.workload)
@@ -397,8 +396,8 @@ def _list_hunts(tables: Any, override_arguments: Sequence[str], directory: Path)
                 raise PlanError(f'checklist: must be "first", "only" or "off", not {checklist!r}')
             own_keys = ["budget", "trials", "checklist"]
             for options in _expand_table(table, own_keys, override_arguments, directory, "hunt"):
-                words, fallback = list_trial_arguments(options), check_hunt_fallback(options)
-                hunts.append(PlannedHunt(number, words, budget, trials, options.nemesis, fallback, checklist))
+                words = list_trial_arguments(options)
+                hunts.append(PlannedHunt(number, words, budget, trials, options.nemesis, checklist))
         except (PlanError, WrongOption, UnknownName) as error:
             raise PlanError(f"[[hunts]] number {number}: {error}") from error
     return hunts
@@ -434,12 +433,19 @@ def _expand_table(
             raise PlanError(f"no key {key!r}; there are {', '.join(known)}")
     choices = (_expand_plan_option(key, table[key], directory) for key in table if key not in own_keys)
     for words in itertools.product(*choices):
-        options, _ = resolve.fill_in_world(parse_run_options([*itertools.chain(*words), *overrides], command))
+        options = _fill_in_world(parse_run_options([*itertools.chain(*words), *overrides], command))
         try:
             load_plan(options.nemesis)
         except NemesisError as error:
             raise PlanError(f"nemesis: {error}") from error
         yield options
+
+
+def _fill_in_world(options: RunOptions) -> RunOptions:
+    """Choose the world. Raises WrongOption in place of a fallback, which would hide a broken runner."""
+    options, _ = resolve.fill_in_world(options)
+    simulability.forbid_fallback(f'a night without world = "{SIMULATED_WORLD}"', options)
+    return options
 
 
 def _includes_simulated_world(table: dict[str, Any]) -> bool:

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from splitbrain.checkers.promised_service import PromisedService
-from splitbrain.harness import store
+from splitbrain.harness import registry, store
 from splitbrain.harness.campaigns import index
 from splitbrain.harness.campaigns.index import digests
 from splitbrain.harness.campaigns.index.hunt import summarize
@@ -56,6 +56,8 @@ def stop(record):
 
 
 PASS = build_run("valid")
+UNRUN = "untested-system"
+_, SURVEYED = next(registry.iter_known_results(()))
 GOOD_HUNT = build_hunt(build_trial("valid", "kill db"))
 
 
@@ -64,17 +66,20 @@ GOOD_HUNT = build_hunt(build_trial("valid", "kill db"))
     [
         ([], [GOOD_HUNT], "valid", []),
         ([], [build_hunt()], "unknown", ["empty-hunt"]),
-        ([], [build_hunt(build_unrun("skipped", night.OUT_OF_TIME))], "unknown", ["empty-hunt"]),
+        ([], [build_hunt(build_unrun("skipped", night.OUT_OF_TIME))], "unknown", ["empty-hunt", UNRUN]),
         ([], [build_hunt(build_trial("unknown"))], "unknown", ["empty-hunt"]),
-        ([], [build_hunt(build_unrun("skipped", night.CANNOT_START))], "unknown", ["cannot-start"]),
-        ([], [build_hunt(build_unrun("skipped", "", "old.toml"))], "unknown", ["cannot-start"]),
-        ([], [build_hunt(build_unrun("skipped", night.NOT_INSTALLED))], "valid", ["absent"]),
+        ([], [build_hunt(build_unrun("skipped", night.CANNOT_START))], "unknown", ["cannot-start", UNRUN]),
+        ([], [build_hunt(build_unrun("skipped", "", "old.toml"))], "unknown", ["cannot-start", UNRUN]),
+        ([], [build_hunt(build_unrun("skipped", night.NOT_INSTALLED))], "unknown", [UNRUN, "absent"]),
         ([], [stop(GOOD_HUNT)], "setup failed", ["stopped"]),
         ([], [stop(build_hunt(build_trial("crashed")))], "crashed", ["failed", "stopped"]),
-        ([build_unrun("skipped", night.CANNOT_START)], [], "unknown", ["cannot-start"]),
-        ([build_unrun("skipped", night.NOT_INSTALLED)], [], "valid", ["absent"]),
-        ([build_unrun("skipped", night.OUT_OF_TIME)], [], "valid", ["out-of-time"]),
-        ([build_unrun("skipped")], [], "valid", ["excluded"]),
+        ([build_unrun("skipped", night.CANNOT_START)], [], "unknown", ["cannot-start", UNRUN]),
+        ([build_unrun("skipped", night.NOT_INSTALLED)], [], "unknown", [UNRUN, "absent"]),
+        ([replace(build_unrun("skipped", night.NOT_INSTALLED), known=SURVEYED)], [], "valid", ["absent"]),
+        ([build_unrun("skipped", night.OUT_OF_TIME)], [], "unknown", [UNRUN, "out-of-time"]),
+        ([build_unrun("skipped", night.OUT_OF_TIME, PASS.system)], [], "valid", ["out-of-time"]),
+        ([build_unrun("skipped")], [], "unknown", [UNRUN, "excluded"]),
+        ([build_unrun("skipped", "", PASS.system)], [], "valid", ["excluded"]),
         ([build_unrun("interrupted")], [], "unknown", ["unfinished"]),
         ([build_run("invalid", is_open=True)], [], "valid", []),
         ([build_run("unknown"), build_run("invalid")], [], "invalid", ["failed", "no-verdict"]),

@@ -11,6 +11,7 @@ from splitbrain import workloads
 from splitbrain.harness import registry
 from splitbrain.harness.campaigns.index import claims
 from splitbrain.harness.campaigns.night import order, plan
+from splitbrain.harness.cli import main
 from splitbrain.harness.options import NIGHTLY, resolve
 from splitbrain.harness.store import Outcome
 from splitbrain.harness.store.night import EntryRecord, NightRecord, PlanRecord, RunRecord
@@ -45,6 +46,29 @@ def test_a_list_is_a_run_for_each_of_its_values(tmp_path: Path) -> None:
         for nodes in (("--nodes=3",), ("--nodes=5",))
     }
     assert {(entry.seed, entry.seeds) for entry in made.entries} == {(7, 9)}
+
+
+LONG_RUN = '[[runs]]\nsystem = "memory"\nworkload = "set"\ntime-limit = "2min"\n'
+HUNT = '[[hunts]]\nsystem = "memory"\nbudget = "9min"\n'
+
+
+@pytest.mark.parametrize(
+    ("text", "options", "code"),
+    [
+        (f'budget = "1min"\n{LONG_RUN}', [], 64),
+        (f'budget = "3min"\n{LONG_RUN}', [], 0),
+        (f'budget = "3min"\n{LONG_RUN}', ["--budget=1min"], 64),
+        (f'budget = "10min"\n{LONG_RUN}{HUNT}', [], 64),
+        (f'budget = "10min"\n{LONG_RUN}{HUNT}trials = 1', [], 0),
+        (f'budget = "12min"\n{LONG_RUN}{HUNT}', [], 0),
+    ],
+)
+def test_a_file_with_a_run_that_can_never_fit_is_unusable(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], text: str, options: list[str], code: int
+) -> None:
+    (path := tmp_path / "night.toml").write_text(text)
+    assert main(["night", str(path), "--list", f"--store={tmp_path / 'store'}", *options]) == code
+    assert ("set on memory needs 140 s" in capsys.readouterr().err) == bool(code)
 
 
 def test_the_built_in_plan_is_all_that_can_run_and_options_hold_for_all_of_it(tmp_path: Path) -> None:
@@ -97,7 +121,9 @@ def test_a_machine_without_real_processes_skips_the_survey(
     rows = read(tmp_path, "survey = true").entries
     assert [(entry.system, entry.known) for entry in rows] == list(registry.iter_known_results(()))
     assert {(entry.state, entry.reason) for entry in rows} == {("skipped", "no libnftables")}
-    entries = plan.read(None, ["--workload=register"], seed=7).entries
+    with pytest.raises(plan.PlanError, match=r"needs real processes.*no libnftables"):
+        plan.read(None, ["--workload=register"], seed=7)
+    entries = plan.read(None, ["--workload=register", "--world=sim"], seed=7).entries
     assert {entry.world for entry in entries} == {"sim"} and claims.is_claim_test(entries[0])
 
 

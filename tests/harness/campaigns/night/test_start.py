@@ -178,13 +178,13 @@ def test_a_passing_run_does_not_make_up_for_what_tested_nothing(yesterday, table
 
 
 @pytest.mark.usefixtures("real_processes")
-@pytest.mark.parametrize(("is_installed", "exit_code"), [(True, 2), (False, 0)])
-def test_only_an_absent_system_excuses_a_hunt_without_trials(yesterday, monkeypatch, is_installed, exit_code):
+@pytest.mark.parametrize("is_installed", [True, False])
+def test_not_even_an_absent_system_excuses_a_hunt_without_trials(yesterday, monkeypatch, is_installed):
     if not is_installed:
         monkeypatch.setattr(Proconsul, "find_setup_problem", lambda *_: "it is not installed")
     Path("night.toml").write_text(f'{NIGHT}[[hunts]]\nworld = "netns"\nsetting = "config_style=typo"')
-    assert call("night night.toml") == exit_code
-    assert is_green() != is_installed
+    assert call("night night.toml") == 2
+    assert not is_green()
 
 
 @pytest.mark.nightly
