@@ -107,6 +107,11 @@ class Replicas:
         )
 
 
+def has_comparison(history: History) -> bool:
+    """Return whether the run has begun to compare the replicas."""
+    return any(begun.f == COMPARE for begun, _ in history.nemesis)
+
+
 def _build_lag_excuse_details(history: History, comparison: Mapping[str, Any]) -> dict[str, list[str]]:
     """Return `Verdict.details` that let the run excuse differences between replicas as replication lag.
 

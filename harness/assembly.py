@@ -46,6 +46,7 @@ from splitbrain.harness.workload_profile import get_profile
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
 if TYPE_CHECKING:
+    from splitbrain.harness.history import History
     from splitbrain.harness.records.spec import Spec
     from splitbrain.harness.systems import Options, Promise, System
     from splitbrain.harness.test import Checker, Nemesis, Package, Test, Workload
@@ -537,12 +538,15 @@ def find_workload(name: str) -> Workload:
     return made
 
 
-def build_checkers(test: Test) -> list[Checker]:
-    """Return the workload's checkers, plus the checkers that all runs share, such as replica convergence."""
-    return _add_common_checkers(test, test.workload.checkers(test))
+def build_checkers(test: Test, history: History | None = None) -> list[Checker]:
+    """Return the workload's checkers, plus the checkers that all runs share, such as replica convergence.
+
+    Only the `history` shows whether a client's `read_local` has let the run compare the replicas.
+    """
+    return _add_common_checkers(test, test.workload.checkers(test), history)
 
 
-def build_in_process_checkers(test: Test) -> list[Checker]:
+def build_in_process_checkers(test: Test, history: History | None = None) -> list[Checker]:
     """Return the test's checkers, set up to run in this process. Subprocesses are too slow for many short
     runs."""
     from splitbrain.checkers.isolation import Isolation
@@ -553,22 +557,27 @@ def build_in_process_checkers(test: Test) -> list[Checker]:
             one.as_in_process_checker() if isinstance(one, Isolation) else one
             for one in test.workload.checkers(test)
         ],
+        history,
     )
 
 
-def _add_common_checkers(test: Test, workload_checkers: Sequence[Checker]) -> list[Checker]:
+def _add_common_checkers(
+    test: Test, workload_checkers: Sequence[Checker], history: History | None = None
+) -> list[Checker]:
     """Return `workload_checkers`, plus the checkers that all runs share, such as fault coverage.
 
     The workload's checkers are wrapped so that only an anomaly that breaks the system's promise fails the
     run.
     """
+    from splitbrain import workloads
     from splitbrain.checkers.assertions import Assertions
     from splitbrain.checkers.convergence import advise_on_lag
     from splitbrain.checkers.cutoff import Cutoff
     from splitbrain.checkers.evidence.checker import EvidenceForPass
     from splitbrain.checkers.evidence.foreign_values import NoForeignValues
+    from splitbrain.checkers.evidence.writes import SomeWriteSucceeds
     from splitbrain.checkers.faults import FaultEffectiveness
-    from splitbrain.checkers.replicas import Replicas
+    from splitbrain.checkers.replicas import Replicas, has_comparison
     from splitbrain.checkers.script import ScriptOutcome
     from splitbrain.checkers.total_availability import TotalAvailability
     from splitbrain.harness.errors import ErrorCode
@@ -621,7 +630,7 @@ def _add_common_checkers(test: Test, workload_checkers: Sequence[Checker]) -> li
     ]
     if test.options.speed != 1 and _may_serve_stale_reads(test.promise, test.options):
         judges = [TimingSensitiveChecker(one) for one in judges]
-    if compared:
+    if compared or (history is not None and has_comparison(history)):
         # Replicas must converge even if the system does not give the workload's promise.
         judges.append(apply_terms(Replicas(), replace(terms, given=True)))
     if test.promise is not None and test.promise.totally_available:
@@ -634,8 +643,10 @@ def _add_common_checkers(test: Test, workload_checkers: Sequence[Checker]) -> li
     judges += [apply_terms(checker, survival) for checker in _list_availability_checkers(test)]
     may_lag = isinstance(test.workload, Converging) and not test.requires_fresh_reads
     service = apply_terms(_build_service_checker(test), survival)
+    requirements = list_requirements(test)
+    is_built_in = test.workload.name in workloads.get_workload_class_paths()
     evidence = EvidenceForPass(
-        [*list_requirements(test), NoForeignValues()],
+        [*requirements, NoForeignValues(), SomeWriteSucceeds(requirements, acts_like, is_built_in)],
         test.system.get_max_recovery_seconds(test.options),
         time_limit_min=compute_min_time_limit(test.workload.long_fault_seconds(test.system, test.options)),
         is_advisory=not test.collects_evidence,

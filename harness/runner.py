@@ -128,7 +128,11 @@ def run_and_check(run: Run, directory: Path | None, supervisor: Supervisor | Non
                     history = History(decode_lines(file.read_bytes()))
                 build = build_in_process_checkers if supervisor.is_one_of_many else build_checkers
                 results = check_history_on_shared_machine(
-                    history, build(run.test), problems, run.test.nemesis.safety_only, watchers.crowding
+                    history,
+                    build(run.test, history),
+                    problems,
+                    run.test.nemesis.safety_only,
+                    watchers.crowding,
                 )
                 return CheckedRun(run, history, phases, add_harms(results, history, run.test, file.parent))
 

@@ -32,6 +32,7 @@ from splitbrain.harness.records.checker import Checker as Checker
 from splitbrain.harness.systems import Options, Promise, System
 from splitbrain.harness.systems.lookups import LeaderLookup, LeaderLookupRecorder
 from splitbrain.harness.systems.support.keys import KeyPrefixClient
+from splitbrain.harness.systems.support.local_reads import track_written_keys
 from splitbrain.harness.verdict import Violation
 from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import (
@@ -578,6 +579,8 @@ class Test:
         else:
             client = await self.system.open_key_value_client(cluster, self.options, node)
         self.require_methods(client, *methods)
+        if self.options.client or hasattr(self.system, "called_functions"):
+            track_written_keys(cluster, client)
         return (
             KeyPrefixClient(f"splitbrain/{cluster.run_name}/", client)
             if isinstance(cluster, ClusterOfExistingNodes)

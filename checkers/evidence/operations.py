@@ -12,7 +12,7 @@ Rules
    did, that may have been a primary, which rightly refuses once it is deposed. Another kind keeps its
    share on each node if all nodes performed it.
 5. A workload that declares no requirements may be older than the codes, and raise a plain `Refused` for an
-   item that is sold out. Such refusals are only reported. Timeouts and other codes still count.
+   item that is sold out. Such refusals cost the pass, but are no failure. Timeouts and other codes are.
 6. Errors that are as frequent without faults are only reported (`checkers.evidence.control`).
 """
 
@@ -77,7 +77,7 @@ class OperationsRecover(Requirement):
     on_every_node: bool = True
     """Whether the required kinds must work again on each node. False if clients compete, as for a lock."""
     may_be_sold_out: bool = False
-    """Whether a `Refused` without a code may come from a healthy system, and so is only reported. The harness
+    """Whether a `Refused` without a code may come from a healthy system, and so is no failure. The harness
     sets this for a workload that has no requirements."""
 
     def create_collector(self, progress: Progress) -> Collector:
@@ -189,13 +189,10 @@ class OperationsRecover(Requirement):
             sentence += " Those are responses, but they do not show that it still works."
             return Finding("missing", "recovery", sentence, needs_recovery=True, example=last)
         if not is_required and attempts.has_mostly(ErrorCode.REFUSED):
-            if self.may_be_sold_out:
-                why = (
-                    "A `Refused` without a code may come from a healthy system, so the recovery of "
-                    f"{kind} was not tested: override `list_requirements` to require it."
-                )
-                return Finding("untested", "recovery", f"{sentence} {why}")
             sentence += _advise_on_refusals(run, last)
+            if self.may_be_sold_out:
+                sentence += " Otherwise, override `list_requirements` to make this a failure."
+                return Finding("missing", "recovery", sentence, needs_recovery=True, example=last)
             if run.was_undisturbed(attempts.last_success_ns, attempts.next_failure_ns):
                 sentence += " That began far from any fault, so it is no failure to recover."
                 return Finding("missing", "recovery", sentence, needs_recovery=True, example=last)

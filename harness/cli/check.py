@@ -430,7 +430,7 @@ def _check_stored_run(path: Path, history: History, *, untrusted: bool, own_code
 
     history = add_error_codes(store.read_test_record(path), history)
     test = load_stored_test(path, untrusted=untrusted, own_code_only=own_code_only)
-    checkers, safety_only = build_checkers(test), test.nemesis.safety_only
+    checkers, safety_only = build_checkers(test, history), test.nemesis.safety_only
     faster = list_speed_problems(test.options.speed)
     try:
         earlier = store.read_results(path)

@@ -34,10 +34,10 @@ from splitbrain.harness.run.recorder import Recorder
 from splitbrain.harness.run.recovery import RecoveryPhase
 from splitbrain.harness.run.turns import TurnTaker, has_cycled_main_phase
 from splitbrain.harness.store.signatures import DIVERGED
-from splitbrain.harness.systems import Replicated
 from splitbrain.harness.systems.declared import find_longest_recovery
 from splitbrain.harness.systems.lookups import LeaderLookupRecorder
 from splitbrain.harness.systems.support import client_program
+from splitbrain.harness.systems.support.local_reads import find_replicas
 from splitbrain.harness.test import Environment, InteractiveNemesis, Test
 from splitbrain.harness.workload_profile import get_profile
 from splitbrain.harness.worlds import (
@@ -268,8 +268,8 @@ class PhaseRunner:
             await final_phase.run_final_phase(
                 test, self.cluster, self.driver, has_recovered=self._has_recovered, recover=recover
             )
-            if isinstance(test.system, Replicated) and not problems.is_fatal():
-                await self.driver.run_generator(gen.nemesis(Operation(COMPARE)))
+            if not problems.is_fatal():
+                await replicas.run_comparison(test, self.cluster, self.driver)
         self._restarts.report()
         if test.nemesis.rotations and not problems.is_fatal():
             rotations.report_unfinished_rotations(test, self.injector.build_history(), problems)
@@ -465,12 +465,10 @@ class PhaseRunner:
         return value
 
     async def _compare_replicas(self) -> Any:
-        """Compare the nodes' copies of the data, retrying for up to the system's `get_max_recovery_seconds`
-        until they agree.
-        """
-        system, options = self.test.system, self.test.options
-        assert isinstance(system, Replicated)
-        bound = convert_real_to_loop_seconds(system.get_max_recovery_seconds(options))
+        """Compare the nodes' copies of the data, until they agree or the time to recover is over."""
+        system, options = find_replicas(self.test.system, self.cluster), self.test.options
+        assert system is not None
+        bound = convert_real_to_loop_seconds(find_longest_recovery(self.test.system, options)[0])
         if self.crowding is not None:
             self.crowding.start_measuring_load()
         waited, is_known = 0.0, DIVERGED in self.test.known_symptoms

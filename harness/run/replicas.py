@@ -10,11 +10,15 @@ import asyncio
 from collections.abc import Callable, Mapping
 from typing import Any
 
+from splitbrain.harness import generator as gen
 from splitbrain.harness.errors import describe_exception
-from splitbrain.harness.history import VersionedValue
+from splitbrain.harness.history import COMPARE, VersionedValue
 from splitbrain.harness.history.op import has_version_with_two_values
+from splitbrain.harness.run.driver import PhaseDriver
 from splitbrain.harness.systems import Options, Replicated
 from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.systems.support.local_reads import DescribesClients, find_replicas
+from splitbrain.harness.test import Test
 from splitbrain.harness.worlds import Cluster
 from splitbrain.harness.worlds.fast_loop import convert_real_to_loop_seconds
 
@@ -34,6 +38,27 @@ large."""
 _MISSING = VersionedValue(None, 0)
 
 Copy = Mapping[str, VersionedValue]
+
+
+async def run_comparison(test: Test, cluster: Cluster, driver: PhaseDriver) -> None:
+    """Perform the operation `compare-copies` if the copies can be read, or else note what that leaves out."""
+    if find_replicas(test.system, cluster) is not None:
+        await driver.run_generator(gen.nemesis(gen.Operation(COMPARE)))
+    elif _may_hide_lagging_replica(test):
+        sentence = (
+            "The replicas' own copies, because a node may forward its reads. That needs `read_local`, and a "
+            "workload that writes keys."
+        )
+        driver.problems.add("untested", sentence, code="copies-not-compared")
+
+
+def _may_hide_lagging_replica(test: Test) -> bool:
+    """Return whether faults hit a system file's replicated store, whose reads need not be local."""
+    roles = test.options.roles
+    is_replicated = len(test.nodes) > 1 and roles.has_majority and roles.has_replicas
+    has_faults = bool(test.nemesis.asked) and test.script is None and test.resumption is None
+    is_described = isinstance(test.system, DescribesClients)
+    return is_described and is_replicated and has_faults and test.requires_fresh_reads
 
 
 async def compare_replicas(

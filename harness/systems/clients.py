@@ -83,6 +83,18 @@ class Deleting(Protocol):
         ...
 
 
+class ReadingLocally(Protocol):
+    """A client program or a system file that can read one replica's own copy.
+
+    The copies of all written keys must then become equal at the end of a run. An adapter is `Replicated`
+    instead.
+    """
+
+    async def read_local(self, key: str) -> Any:
+        """Return the key's value on this node, or None, without consulting another node."""
+        ...
+
+
 @runtime_checkable
 class Watching(Protocol):
     """A `KV` client with blocking queries, as in Consul, for the workloads `watch` and `session`.

@@ -6,6 +6,7 @@ from splitbrain import ErrorCode, History, Observed, Op, OperationsRecover, Writ
 from splitbrain.checkers.bank_balances import FinalBalances
 from splitbrain.checkers.evidence.checker import EvidenceForPass
 from splitbrain.checkers.evidence.detection import FailureOutlastsBound
+from splitbrain.checkers.evidence.writes import SomeWriteSucceeds
 from splitbrain.checkers.set_full import SetFull
 from splitbrain.harness.run.checking import check_history_and_decide_outcome
 
@@ -82,17 +83,45 @@ def test_refusals_that_began_before_any_fault_are_no_failure_to_recover():
 @pytest.mark.parametrize(
     ("calls", "outcome"),
     [
-        pytest.param(refuse(9, 200), "valid", id="before the fault"),
-        pytest.param(refuse(20, 60), "valid", id="from the heal on"),
-        pytest.param([*refuse(20, 60), *refuse(27, 1, ErrorCode.TIMEOUT)], "valid", id="one timeout"),
+        pytest.param(refuse(9, 200), "unknown", id="before the fault"),
+        pytest.param(refuse(20, 60), "unknown", id="from the heal on"),
+        pytest.param([*refuse(20, 60), *refuse(27, 1, ErrorCode.TIMEOUT)], "unknown", id="one timeout"),
         pytest.param([*refuse(20, 60, ErrorCode.TIMEOUT), *refuse(27, 1)], "no liveness", id="one refusal"),
         pytest.param(refuse(20, 60, ErrorCode.NO_CONNECTION), "no liveness", id="no connection"),
         pytest.param(refuse(20, 60, "disk-full"), "no liveness", id="own code"),
     ],
 )
-def test_without_requirements_only_a_refusal_without_a_code_is_a_note(calls, outcome):
+def test_without_requirements_only_a_refusal_without_a_code_is_no_failure(calls, outcome):
     results = judge(OperationsRecover(may_be_sold_out=True), build(*WORKED, *calls))
-    assert (results.outcome, "list_requirements" in str(results.untested)) == (outcome, outcome == "valid")
+    assert (results.outcome, "list_requirements" in str(results.untested)) == (outcome, outcome == "unknown")
+
+
+def decline(at, f="buy", code=ErrorCode.CONFLICT):
+    return call(at, f, outcome="fail", code=code)
+
+
+RESTOCKS = WritesAreSeen(lambda op: [("w", "stock", [])] * (op.f == "restock"))
+
+
+@pytest.mark.parametrize(
+    ("calls", "declared", "outcome"),
+    [
+        pytest.param([decline(21), call(22, "read")], [], "unknown", id="sold out"),
+        pytest.param([decline(21, code=ErrorCode.REFUSED), call(22, "look")], [], "unknown", id="refused"),
+        pytest.param([decline(21), call(22, "fetch", 1)], [], "unknown", id="acts like a read"),
+        pytest.param([decline(21), call(22, "restock")], [], "unknown", id="may be a read"),
+        pytest.param([decline(21), call(22, "restock")], [RESTOCKS], "valid", id="declared write"),
+        pytest.param([decline(21), call(22, "restock", 5)], [], "valid", id="only acknowledged"),
+        pytest.param([decline(21), call(22, "put")], [], "valid", id="acts like a write"),
+        pytest.param([decline(21), call(22, "buy")], [], "valid", id="works again"),
+        pytest.param([decline(21, "read"), call(22, "look")], [], "valid", id="a read fails"),
+        pytest.param([decline(21, code=ErrorCode.NOT_SENT)], [], "valid", id="not sent"),
+        pytest.param([decline(15), call(22, "read")], [], "valid", id="during the fault"),
+    ],
+)
+def test_writes_must_not_all_fail_after_the_heal(calls, declared, outcome):
+    requirement = SomeWriteSucceeds(declared, {"fetch": "read", "put": "write"}, is_built_in=False)
+    assert judge(requirement, build(call(1, "buy"), *calls)).outcome == outcome
 
 
 @pytest.mark.parametrize(

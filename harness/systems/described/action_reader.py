@@ -35,7 +35,7 @@ OK_STATUSES = (200, 201, 204)
 _FORMS = ("request", "command", "call")
 _FORM_OF_KEY = {"body": "request", "headers": "request", "tls": "request", "arguments": "call"}
 _ROLES_OF_KEY = {
-    "missing": "read, delete, scan, read_counter_value, dequeue",
+    "missing": "read, read_local, delete, scan, read_counter_value, dequeue",
     "mismatch": "cas, create",
     "conflict": "[operations]",
     "equals": "[leader]",

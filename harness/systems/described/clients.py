@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import os
+from collections.abc import Sequence
 from functools import partial
 from typing import Any
 
@@ -128,10 +129,21 @@ class WithClients(DescribedPart):
             self._load = cluster, Load(self.invariant.load, performer, node, directory, count)
         return self._load[1]
 
+    def list_nodes_with_copies(self, options: Options) -> Sequence[str]:
+        """Return the replicas of the service that `read_local` names, or else all nodes but the proxy."""
+        actions = self.description.requests.get("read_local")
+        if actions and (service := actions[-1].service):
+            return options.list_replicas(service)
+        proxies = options.list_replicas(self.description.via or "")
+        return [node for node in options.nodes if node not in proxies]
+
     async def open_key_value_client(self, cluster: Cluster, options: Options, node: str) -> Any:
-        """Return a client with the rows of `[http]`, and with the functions of the client program."""
         if node not in options.client_nodes:  # a scripted test may ask for the client of any node
             node = options.client_nodes[0]
+        return await self.open_node_client(cluster, options, node)
+
+    async def open_node_client(self, cluster: Cluster, options: Options, node: str) -> Any:
+        """Return a client with the rows of `[http]`, and with the functions of the client program."""
         rows = self.description.requests
         if not (rows or options.client):
             raise SetupError(f"{self.name} has no client: give it a system file with [http] or `client`")

@@ -32,7 +32,7 @@ from splitbrain.harness.systems.support.responses import LENGTH_MAX, note_respon
 
 SAMPLES_MAX = 8
 _SAMPLES_MIN = 3
-_READS = ("read", "dequeue")
+_READS = ("read", "read_local", "dequeue")
 _UPDATES = ("write", "delete", "add", "enqueue", "generate_unique_id")
 _ID = re.compile(r"[0-9]{8}")
 _ERROR_START = re.compile(

@@ -4,7 +4,7 @@ Rules
 -----
 1. A response that the file does not list has an unknown outcome, and so has one without the expected value.
 2. An action is sent to another node only after a response that the file lists under `redirect`, which says
-   that it had no effect.
+   that it had no effect. `read_local` never is, and passes no proxy.
 3. Keys have no slashes, because many routers reject or decode `%2F`.
 4. An error in the body outweighs a successful status (`doubts`), unless the file lists that body.
 5. All pages of a listing come from one node. A part of a listing is never a result.
@@ -45,6 +45,7 @@ _Page = TypeVar("_Page")
 
 _EMPTY_RESULTS: Mapping[str, Any] = {
     "read": None,
+    "read_local": None,
     "dequeue": None,
     "scan": {},
     "read_counter_value": 0,
@@ -102,7 +103,7 @@ class TableClient:
             actions, values = self._prepare(name, arguments)
             if name == "scan":
                 return await self._scan(actions, values["prefix"])
-            result = self._interpret(name, values, await self._send_in_turn(actions, values))
+            result = self._interpret(name, values, await self._send_row(name, actions, values))
             if name == "write" and "scan" in self._description.requests:
                 self._context.listings.written[values["key"]] = values["value"]
             return result
@@ -128,7 +129,7 @@ class TableClient:
         actions, values = self._prepare(name, arguments)
         key, replies = str(values[ARGUMENTS[name][0]]), []
         for _ in range(doubts.SAMPLES_MAX if actions[-1].value or name == "delete" else 0):
-            reply = await self._send_in_turn(actions, {"cursor": "", **values})
+            reply = await self._send_row(name, actions, {"cursor": "", **values})
             if not _convert_reply(name, reply):
                 replies.append(reply)
                 if self._context.doubts.has_enough_samples(key, replies):
@@ -285,6 +286,13 @@ class TableClient:
                 await client.request("OPTIONS", "/")  # the kernel accepts a connection to a paused process
         else:
             (await open_stream(cluster, host, port))[1].close()
+
+    async def _send_row(self, name: str, actions: Sequence[Action], values: dict[str, object]) -> Reply:
+        if name != "read_local":
+            return await self._send_in_turn(actions, values)
+        return await self._performer.run_in_turn(
+            actions, values, lambda action, known: self._performer.send(action, self._node, known)
+        )
 
     async def _send_in_turn(self, actions: Sequence[Action], values: dict[str, object]) -> Reply:
         async def send(action: Action, known: dict[str, object]) -> Reply:

@@ -24,7 +24,7 @@ from splitbrain.harness.systems.described.credentials import Credentials
 from splitbrain.harness.systems.described.objects import ObjectTrial
 from splitbrain.harness.systems.described.responses import UnexpectedResponse, format_json
 from splitbrain.harness.systems.readiness import is_running_or_restarting
-from splitbrain.harness.systems.support import client_program
+from splitbrain.harness.systems.support import local_reads
 from splitbrain.harness.systems.support.keys import list_scanned_values
 from splitbrain.harness.systems.support.queries import use_client
 from splitbrain.harness.systems.support.responses import take_response
@@ -60,11 +60,7 @@ async def verify_client(
     """Try each of the client's functions but `skipped`, with keys of its own. Raises SetupError."""
 
     async def attempt(node: str, methods: Collection[str], step: _Step) -> None:
-        if options.client and not isinstance(system, DescribedPart):
-            client = await client_program.open_client(options.client, cluster, node)
-        else:
-            client = await system.open_key_value_client(cluster, options, node)
-        async with use_client(client):
+        async with use_client(await local_reads.open_node_client(system, cluster, options, node)) as client:
             if all(hasattr(client, name) and name not in skipped for name in methods):
                 await step(client)
 
@@ -74,6 +70,10 @@ async def verify_client(
     checks = [(first, *one) for one in steps.list_steps(system.promises(options))]
     # Followers may answer differently, for example with a redirection.
     checks += [(node, *checks[number][1:]) for node in others for number in (0, 1)]
+    checks.append((first, "write read_local", steps.write_replicated_key))
+    local_reads.note_setup_key(cluster, steps.replicated_key)
+    replicas = local_reads.list_nodes_with_copies(system, options.split_by_datacenter()[0])
+    checks += [(node, "write read_local", steps.read_local_copy) for node in replicas]
     if isinstance(system, DescribedPart) and "lifecycle" in system.promises(options):
         for kind, requests in getattr(system, "lifecycle_requests", {}).items():
             trial = ObjectTrial(kind, requests)
@@ -102,6 +102,7 @@ class _Steps:
         self._has_table = has_table
         self._prefix = f"splitbrain/{uuid.uuid4().hex[:8]}/"
         self._key = f"{self._prefix}keys/check"
+        self.replicated_key = f"{self._prefix}replicated"
         self._numbers = itertools.count()
 
     def list_steps(self, workloads: Collection[str]) -> Iterator[tuple[str, _Step]]:
@@ -136,7 +137,7 @@ class _Steps:
 
             return step
 
-        for method in ("read", "scan", "read_counter_value", "dequeue", "delete"):
+        for method in ("read", "read_local", "scan", "read_counter_value", "dequeue", "delete"):
             yield method, sample(method, self._make_key() + "/" * (method == "scan"))
         yield "enqueue dequeue", sample("dequeue", f"{self._prefix}queue")
         yield "cas", sample("cas", self._make_key(), _OTHER, _VALUE)
@@ -147,6 +148,18 @@ class _Steps:
         yield "write read delete", lambda client: client.write(key, _VALUE)
         yield "write read delete", lambda client: client.delete(key)
         yield "write read delete", sample("read", key)
+        yield "write read read_local delete", sample("read_local", key)
+
+    async def write_replicated_key(self, client: Any) -> None:
+        await client.write(self.replicated_key, _VALUE)
+
+    async def read_local_copy(self, client: Any) -> None:
+        """Check `read_local` on one replica. If it never found a value, all copies would seem equal."""
+        unused = await client.read_local(self._make_key())
+        self._require("read_local", unused, None, "list that response under `missing`")
+        if (found := await client.read_local(self.replicated_key)) is None:
+            raise Indeterminate("`read_local` does not find what `write` has written")
+        self._require("read_local", found, _VALUE)
 
     def _fail(self, what: str, remedy: str) -> SetupError:
         return _Mismatch(f"{self._name}: {what}" + f"; {remedy}" * self._has_table)

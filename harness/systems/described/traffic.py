@@ -30,6 +30,7 @@ from splitbrain.harness.systems.lifecycle import RequestTable
 
 ARGUMENTS: Mapping[str, Sequence[str]] = {
     "read": ("key",),
+    "read_local": ("key",),
     "write": ("key", "value"),
     "cas": ("key", "old", "new"),
     "create": ("key", "new"),
@@ -45,7 +46,7 @@ ARGUMENTS: Mapping[str, Sequence[str]] = {
 """The requests that `[http]` may have, with their placeholders. `create` is a `cas` of a missing key."""
 
 _KEYS_BY_ROW: Mapping[str, Sequence[str]] = {
-    **dict.fromkeys(("read", "delete", "read_counter_value", "dequeue"), ("missing",)),
+    **dict.fromkeys(("read", "read_local", "delete", "read_counter_value", "dequeue"), ("missing",)),
     **dict.fromkeys(("cas", "create"), ("mismatch",)),
     "scan": ("missing", "next", "each"),
 }

@@ -58,9 +58,8 @@ _EXCUSES = (
     Excuse(
         "Plain",
         "h-refuse",
-        "valid",
-        "Without requirements or a code, a refusal looks like an item that is sold out, and the run says so.",
-        note="the recovery of store was not tested",
+        "unknown",
+        "Without requirements or a code, a refusal looks like an item that is sold out.",
     ),
     Excuse(
         "watch watch:consistent-prefix revisions revisions:consistent-prefix",

@@ -2,7 +2,18 @@
 
 from itertools import count
 
-from splitbrain import ModelWorkload, Observed, Operation, Refused, StateMachine, Verdict, Workload, rule
+from splitbrain import (
+    ErrorCode,
+    ModelWorkload,
+    Observed,
+    Operation,
+    OperationsRecover,
+    Refused,
+    StateMachine,
+    Verdict,
+    Workload,
+    rule,
+)
 
 
 class Plain(Workload):
@@ -34,15 +45,28 @@ class Declaring(Plain):
 
 
 class Seats(Plain):
-    """A workload for release 0.2.0, which had no codes. Its seats are sold out during the first fault."""
+    """A workload whose seats are sold out during the first fault. Its other write goes on."""
 
     def generator(self, test):
         for number in count():
-            yield Operation("store", number, f"seat{number % round(test.rate * test.time_limit / 5)}")
-            yield Operation("fetch", None, "seat0")
+            yield Operation("book", number, f"seat{number % round(test.rate * test.time_limit / 5)}")
+            yield Operation("store", number, "x")
+            yield Operation("fetch", None, "x")
 
     async def open(self, test, cluster, node):
-        return SeatClient(await test.open_system_client(cluster, node, "read", "cas"))
+        return SeatClient(await test.open_system_client(cluster, node, "read", "write", "cas"))
+
+
+class OnlySeats(Seats):
+    """A workload whose only write is sold out, and which declares that no write need succeed."""
+
+    def generator(self, test):
+        for number in count():
+            yield Operation("book", number, "seat")
+            yield Operation("fetch", None, "x")
+
+    def list_requirements(self, test):
+        return [OperationsRecover(classify=lambda op: op.f if op.f == "fetch" else None)]
 
 
 class NothingInvented:
@@ -96,7 +120,12 @@ class CellClient:
 
 
 class SeatClient(CellClient):
-    async def store(self, prefix, value):
+    async def invoke(self, operation):
+        if operation.f == "book":
+            return await self.book(operation.key, operation.value)
+        return await super().invoke(operation)
+
+    async def book(self, prefix, value):
         if not await self._client.cas(prefix, None, value):
-            raise Refused("found another value")
+            raise Refused("found another value", code=ErrorCode.CONFLICT)
         return value

@@ -185,7 +185,7 @@ ROWS = (
     # Users' workloads
     Row(f"{OWN}:Plain", daily="w-refuse h-refuse h-hang h-coded", nightly="lag"),
     Row(f"{OWN}:Declaring", daily="h-refuse drop", without="islands f-drop f-stuck wipe"),
-    Row(f"{OWN}:Seats", daily="w-refuse h-hang h-coded", without=" ".join([*DATA_DEFECTS, "h-refuse"])),
+    Row(f"{OWN}:Seats", daily="w-refuse h-refuse h-hang h-coded", without=" ".join(DATA_DEFECTS)),
     Row(f"{OWN}:Modelled", daily="w-refuse h-refuse drop"),
     # Consul's API
     *(

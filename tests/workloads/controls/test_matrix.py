@@ -10,7 +10,7 @@ import pytest
 from splitbrain.workloads import get_workload_class_paths
 from tests.workloads.controls.defects import CONTROLS, DEFECTS
 from tests.workloads.controls.excuses import EXCUSES
-from tests.workloads.controls.rows import ROWS
+from tests.workloads.controls.rows import OWN, ROWS, Row
 from tests.workloads.controls.runs import run_cell
 
 CELLS = [(row, column) for row in ROWS for column in row.list_columns()]
@@ -51,6 +51,11 @@ def test_an_excuse_still_applies(row, column):
     results, excuse = run(row, column), EXCUSES[row.name, column]
     assert results.outcome == excuse.outcome, f"{excuse.reason} But: {results.summary}"
     assert excuse.note in " ".join(results.untested)
+
+
+def test_no_declaration_excuses_that_all_writes_fail():
+    results = run(Row(f"{OWN}:OnlySeats"), "correct")
+    assert results.outcome == "unknown" and "No write succeeded after the last heal" in results.summary
 
 
 def test_every_workload_has_a_row_with_a_daily_defect():
