@@ -41,6 +41,7 @@ from splitbrain.harness.systems.declared import find_longest_recovery, names_lea
 from splitbrain.harness.test import Environment, FaultSeries, Test
 
 _POLL_SECONDS = 0.1
+_OVERTIME_NS_MIN = 1_000_000_000
 _PROMPT_RECOVERY_SECONDS = 5.0
 _LEADER_SECONDS = 10.0
 """How long a serving system may take to name its leader."""
@@ -137,6 +138,8 @@ class FaultCycle:
         self._test, self._driver, self._environment = test, driver, environment
         self._injector, self._service, self._run_recovery_phase = injector, service, run_recovery_phase
         self.has_failed_to_recover = False
+        self.limit_ns = nanoseconds(test.time_limit)
+        """When the time limit is over. It moves if the first success is late."""
         self._source: Generator | None = None
         self._fault_orders: list[Operation] = []
         self._check_orders: list[Operation] = []
@@ -282,7 +285,6 @@ class FaultCycle:
         if self.has_failed_to_recover or self._source is None:
             raise Ended
         self._service.accept_present_service()
-        self._driver.begin_phase("faults")
 
     async def _await_background_work(self, work: HasBackgroundWork, healed_ns: int, latest_ns: float) -> None:
         """Repeat the checks until they show progress. Without any, the final checks have to decide."""
@@ -322,10 +324,16 @@ class FaultCycle:
 
     async def _run(self, deadline_ns: int | None, stop_when: Callable[[Op], bool] | None = None) -> None:
         driver = self._driver
-        if not self._must_end():
-            self._source = await driver.run_generator(
-                self._source, deadline=deadline_ns, stop_when=stop_when, await_clients=False
-            )
+        if self._must_end():
+            raise Ended
+        if driver.now() > self.limit_ns + _OVERTIME_NS_MIN and self._test.min_main_seconds:
+            if driver.phase != "overtime":
+                driver.begin_phase("overtime")
+        elif driver.phase not in ("main", "faults"):
+            driver.begin_phase("faults")
+        self._source = await driver.run_generator(
+            self._source, deadline=deadline_ns, stop_when=stop_when, await_clients=False
+        )
         if self._must_end():
             raise Ended
 

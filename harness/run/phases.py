@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from typing import Any, Protocol, runtime_checkable
 
 from splitbrain.harness import generator as gen
@@ -17,7 +17,7 @@ from splitbrain.harness.run import aftermath, assertions, final_phase, lateness,
 from splitbrain.harness.run.client_restarts import ClientRestarts
 from splitbrain.harness.run.continuation import Continuation, ContinuationPhase
 from splitbrain.harness.run.crowding import CpuLoadMonitor
-from splitbrain.harness.run.cycle import FaultCycle, HasBackgroundWork
+from splitbrain.harness.run.cycle import Ended, FaultCycle, HasBackgroundWork
 from splitbrain.harness.run.driver import PhaseDriver
 from splitbrain.harness.run.evidence import (
     extend_baseline,
@@ -240,10 +240,12 @@ class PhaseRunner:
         is_cycled = self._has_cycles and has_cycled_main_phase(test)
         try:
             clients = await (self._run_cycles() if is_cycled else self._run_schedule())
+            if self._has_cycles and not is_cycled and clients is not None:
+                await self._heal_all_faults()
+                clients = await self._take_owed_turns(clients)
         finally:
-            await self._heal_all_faults()
-        if self._has_cycles and not is_cycled and clients is not None and not problems.must_stop():
-            clients = await self._take_owed_turns(clients)
+            if self.driver.phase != "heal" and not self._cycle.has_failed_to_recover:
+                await self._heal_all_faults()
         if not test.has_load:
             clients = None
         may_recover = not self._cycle.has_failed_to_recover
@@ -354,25 +356,23 @@ class PhaseRunner:
         cycle = self._cycle
         self.driver.begin_phase("main")
         cycle.clients = gen.clients(self._build_operations())
-        end_ns, faults = await self._turns.take_first_turns(), None
-        if end_ns and await self._turns.take_further_turns():
-            faults = postpone(self.test.nemesis.generator, self.driver.now())
-        has_ended = cycle.has_failed_to_recover or self.problems.must_stop() or self.driver.now() >= end_ns
-        if has_ended or cycle.clients is None:
+        try:
+            overlaps = await self._turns.take_all_turns()
+        except Ended:
             return cycle.clients
-        left = await self._run_until(end_ns, cycle.clients, faults)
+        assert cycle.clients is not None
+        faults = postpone(self.test.nemesis.generator, self.driver.now()) if overlaps else None
+        left = await self._run_until(cycle.limit_ns, cycle.clients, faults)
         return left and gen.clients(left)
 
     async def _take_owed_turns(self, clients: Generator) -> Generator | None:
-        self._cycle.clients, events = clients, len(self.injector.build_history())
-        try:
+        self._cycle.clients = clients
+        with suppress(Ended):
             await self._turns.take_owed_turns()
-        finally:
-            if len(self.injector.build_history()) > events:
-                await self._heal_all_faults()
         return self._cycle.clients
 
     async def _recover_between_faults(self, clients: Generator) -> tuple[Generator | None, bool]:
+        await self._heal_all_faults()
         return await self._run_recovery_phase(self.test, clients), self._has_recovered
 
     def _is_recovery_due(self) -> bool:

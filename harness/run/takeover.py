@@ -21,7 +21,7 @@ from dataclasses import dataclass
 
 from splitbrain.checkers.promised_service import PROOF_SECONDS
 from splitbrain.harness.faults.kinds import FaultKind, FaultRecord
-from splitbrain.harness.faults.timeline import ClusterFaultState
+from splitbrain.harness.faults.timeline import LEADER_TARGETS, ClusterFaultState
 from splitbrain.harness.records.losable_nodes import list_covering_entries
 from splitbrain.harness.run import absences
 from splitbrain.harness.run.driver import PhaseDriver
@@ -79,6 +79,8 @@ class Loss:
             # In a partial partition, the nodes that have lost the most links need not serve.
             links = Counter(node for link in state.cut for node in link)
             return Loss(frozenset(node for node in links if links[node] == max(links.values())))
+        if leader and leader not in away and record.target in LEADER_TARGETS and options.datacenters == 1:
+            leader = None if record.note else min(away)  # it has changed since the cycle asked
         has_leader = leader in away
         is_promised = bool(promise and list_covering_entries(promise, options, away, has_leader=has_leader))
         has_no_failover = promise and (not promise.parts or (roles.has_majority and promise.without))

@@ -22,7 +22,6 @@ from __future__ import annotations
 import itertools
 import math
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from dataclasses import replace
 
 from splitbrain.harness.faults.kinds import FaultKind
@@ -87,56 +86,43 @@ class TurnTaker:
         )
         self._turns = {series.name: _iter_turns(series) for series in self._series}
         self._random = test.make_random_generator("turns")
-        self._limit_ns = nanoseconds(test.time_limit)
         self._takeover_seconds = 0.0
         """How long the longest fault with a takeover has lasted."""
         self._lacks_takeover: set[str] = set()
         """The faults that have waited in vain. Their later turns do not wait again."""
 
-    async def take_first_turns(self) -> int:
-        """Wait for the first success, and take the owed turns. Return when the main phase is to end,
-        or 0 if no further fault may follow."""
-        test, driver = self._test, self._driver
-        with suppress(Ended):
-            first = self._series[0].fault.trigger.start
-            await self._cycle.wait(nanoseconds(first or min(_LEAD_IN_SECONDS, test.time_limit / 10)))
-            due_ns = driver.now()
-            await self._cycle.wait(
-                due_ns + compute_longest_wait_ns(test), lambda: is_ready_for_faults(test, driver, due_ns)
-            )
-            self._limit_ns += driver.now() - due_ns
-            if self._series[0].timing == "until":
-                await self._take_planned_turns()
-                return 0
-            await self._take_owed_turns()
-            return self._limit_ns
-        return 0
+    async def take_all_turns(self) -> bool:
+        """Fill a main phase, up to `FaultCycle.limit_ns`. Raises `Ended`.
 
-    async def take_owed_turns(self) -> None:
-        """Take the turns that a schedule with fixed times has left owing."""
-        with suppress(Ended):
-            await self._take_owed_turns()
-
-    async def take_further_turns(self) -> bool:
-        """Take turns until the next one would not end within the time limit.
-
-        Return True at once if the plan's own schedule is to fill that time, because its faults overlap.
+        Return True if the plan's own schedule is to fill the rest of it, because its faults overlap.
         """
-        rounds = itertools.chain.from_iterable(zip(*self._turns.values(), strict=False))
-        with suppress(Ended):
-            for number, drawn in enumerate(rounds):
-                seconds = drawn.seconds * self._random.uniform(*_LENGTH_FACTORS)
-                turn = replace(drawn, seconds=seconds, quiet_seconds=self._random.uniform(*_QUIET_SECONDS))
-                # A failure detector must also undo a reaction that it has only begun, so not all are long.
-                long = replace(turn, min_seconds=self._test.long_fault_seconds)
-                turn = long if number % 3 == 1 and self._driver.now() < self._find_latest_ns(long) else turn
-                latest_ns = self._find_latest_ns(turn)
-                await self._cycle.await_recovery(turn, latest_ns)
-                if self._driver.now() >= latest_ns:
-                    break
-                if self._test.nemesis.has_overlaps:
-                    return True
-                await self._perform(turn)
+        test, driver, cycle = self._test, self._driver, self._cycle
+        first = self._series[0]
+        await cycle.wait(
+            nanoseconds(first.fault.trigger.start or min(_LEAD_IN_SECONDS, test.time_limit / 10))
+        )
+        due_ns = driver.now()
+        cycle.limit_ns += (longest_ns := compute_longest_wait_ns(test))
+        await cycle.wait(due_ns + longest_ns, lambda: is_ready_for_faults(test, driver, due_ns))
+        cycle.limit_ns += driver.now() - due_ns - longest_ns
+        if first.timing == "until":
+            await self._take_planned_turns()
+            raise Ended  # the time limit is only their bound
+        await self.take_owed_turns()
+        for number, drawn in enumerate(
+            itertools.chain.from_iterable(zip(*self._turns.values(), strict=False))
+        ):
+            seconds = drawn.seconds * self._random.uniform(*_LENGTH_FACTORS)
+            turn = replace(drawn, seconds=seconds, quiet_seconds=self._random.uniform(*_QUIET_SECONDS))
+            # A failure detector must also undo a reaction that it has only begun, so not all are long.
+            long = replace(turn, min_seconds=test.long_fault_seconds)
+            turn = long if number % 3 == 1 and driver.now() < self._find_latest_ns(long) else turn
+            await cycle.await_recovery(turn, latest_ns := self._find_latest_ns(turn))
+            if driver.now() >= latest_ns:
+                break
+            if test.nemesis.has_overlaps:
+                return True
+            await self._perform(turn)
         return False
 
     def _find_latest_ns(self, turn: Turn) -> int:
@@ -144,7 +130,7 @@ class TurnTaker:
         starts = sum(is_fault_start(step.f) for step in turn.steps)
         seconds = self._takeover_seconds if _is_on_leader(turn) else 0.0
         seconds = max(seconds or turn.seconds, self._takeover_seconds, turn.min_seconds)
-        return self._limit_ns - nanoseconds(starts * seconds + turn.quiet_seconds)
+        return self._cycle.limit_ns - nanoseconds(starts * seconds + turn.quiet_seconds)
 
     # --- What is owed
 
@@ -164,7 +150,8 @@ class TurnTaker:
             )
             has_reached_bound = (await self._take(turn)).seconds >= (fault.duration or math.inf)
 
-    async def _take_owed_turns(self) -> None:
+    async def take_owed_turns(self) -> None:
+        """Take the turns that the faults so far have left owing. Raises `Ended`."""
         service, faults = self._service, self._list_effective_faults()
         are_equal = self._test.options.roles.has_majority
         for series in self._series:
@@ -190,9 +177,9 @@ class TurnTaker:
 
     def _may_need_takeover(self, series: FaultSeries) -> bool:
         test, roles = self._test, self._test.options.roles
-        has_failover = series.kind.isolates_nodes and roles.has_majority and roles.has_replicas
-        may_hit_leader = series.aims_at_leader or not series.fault.words
-        return has_failover and may_hit_leader and len(test.nodes) > 1 and not test.workload.is_passive
+        has_leader = roles.has_majority and roles.has_replicas and not test.workload.is_passive
+        may_hit_leader = series.aims_at_leader or (has_leader and not series.fault.words)
+        return may_hit_leader and series.kind.isolates_nodes and len(test.nodes) > 1
 
     async def _take_whole_cycles(self, series: FaultSeries, *, is_first: bool) -> None:
         """Apply rules 1 and 2."""
@@ -254,7 +241,9 @@ class TurnTaker:
 
     def _choose_first_start_ns(self, kind: FaultKind) -> int:
         """Return when a kind's first fault may start, or report that the wait for old writes is too long."""
-        if _find_loss_window_ns(self._test, kind) <= max(self._limit_ns, nanoseconds(_AGEING_SECONDS_MAX)):
+        if _find_loss_window_ns(self._test, kind) <= max(
+            self._cycle.limit_ns, nanoseconds(_AGEING_SECONDS_MAX)
+        ):
             return self._find_aged_ns(kind)
         message = (
             f"No write was older than `loses` at a fault {kind.name}, so durability was not tested. "
@@ -303,10 +292,6 @@ class TurnTaker:
         if self._service.recovering and turn.series.timing != "until":
             turn = replace(turn, quiet_seconds=self._random.uniform(*_QUIET_SECONDS))
         await self._cycle.await_recovery(turn)
-        end_ns = max(self._driver.now(), turn.not_before_ns) + nanoseconds(turn.seconds)
-        if self._driver.phase != "main" or end_ns > self._limit_ns:
-            is_late = end_ns > self._limit_ns and turn.series.timing != "until"
-            self._driver.begin_phase("overtime" if is_late else "faults")
         return await self._perform(turn)
 
     async def _perform(self, turn: Turn, *, may_repeat: bool = True) -> Outcome:

@@ -35,7 +35,7 @@ _OUTPUT_LINES = 3
 _REAP_SECONDS = 10.0
 """How long a killed worker is waited for. One that is stuck in the kernel may never exit."""
 _LIGHT_JOBS_PER_PLACE = 4
-_WAITING = frozenset(map(describe_phase, ("main", "recovery", "final")))
+_WAITING = frozenset(map(describe_phase, ("main", "faults", "overtime", "recovery", "final")))
 
 
 class LocalPool:
