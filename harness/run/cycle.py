@@ -264,7 +264,7 @@ class FaultCycle:
 
     async def _await_prompt_recovery(self, latest_ns: float) -> bool:
         settling = SettlingPoller(self._test, self._environment.cluster, self._driver)
-        settling.start(is_needed=True)
+        settling.start(is_needed=not self._test.is_simulated)  # a replay would lack its requests
         seconds = max(_PROMPT_RECOVERY_SECONDS, takeover.compute_service_seconds(self._test))
         try:
             return await self.wait(

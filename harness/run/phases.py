@@ -373,7 +373,9 @@ class PhaseRunner:
 
     async def _recover_between_faults(self, clients: Generator) -> tuple[Generator | None, bool]:
         await self._heal_all_faults()
-        return await self._run_recovery_phase(self.test, clients), self._has_recovered
+        # A simulated replay would lack the requests that ask whether the system has settled.
+        left = await self._run_recovery_phase(self.test, clients, may_settle=not self.test.is_simulated)
+        return left, self._has_recovered
 
     def _is_recovery_due(self) -> bool:
         """Return whether a silent node's deadline could pass while the run waits for lost requests."""
@@ -431,7 +433,7 @@ class PhaseRunner:
         return left
 
     async def _run_recovery_phase(
-        self, test: Test, clients: Generator, *, is_relapse: bool = False
+        self, test: Test, clients: Generator, *, is_relapse: bool = False, may_settle: bool = True
     ) -> Generator | None:
         aftermath.report_nodes_left_stopped(self.cluster, self.problems, self.left_out)
         if self.problems.is_fatal():
@@ -442,7 +444,7 @@ class PhaseRunner:
             test, self.cluster, self.driver, self.left_out, self.crowding, since_ns, self._restarts, states
         )
         healed_ns = self.driver.now() if since_ns is None else since_ns
-        left = await phase.run(clients, is_relapse=is_relapse)
+        left = await phase.run(clients, is_relapse=is_relapse, may_settle=may_settle)
         self._has_recovered, self._served_ns = phase.has_succeeded(), phase.find_served_ns()
         if not phase.has_succeeded():
             self._unfamiliar.excuse(self.problems)

@@ -142,14 +142,16 @@ class RecoveryPhase:
         self._earliest_ns, self._observation_ns = self._compute_minimum_times(fault_free_since_ns)
         self._deadline_ns = max(self._earliest_ns, self._healed_ns + max(self._observation_ns, self._wait_ns))
 
-    async def run(self, clients: Generator, *, is_relapse: bool = False) -> Generator | None:
+    async def run(
+        self, clients: Generator, *, is_relapse: bool = False, may_settle: bool = True
+    ) -> Generator | None:
         """Run the clients until the system has recovered. Return a generator of their remaining work.
 
         Errors after an earlier recovery, a relapse, get the full load at once, because probes are not judged.
         """
         self.driver.begin_phase("recovery")
         self._clients = self._evidence.watch(clients)
-        self._settling.start(is_needed=not self.left_out)  # a system cannot settle while nodes are missing
+        self._settling.start(is_needed=may_settle and not self.left_out)  # it needs all nodes
         self._is_sparing = self._spares = self._spares and not is_relapse
         state: _State | None = self._run_clients if is_relapse else self._probe_quietly
         try:
