@@ -77,6 +77,11 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
         "checkers.promised_service",
         "checkers.outage_bounds",
         "checkers._common.absences",
+    ),
+    "harness/run/takeover.py": ("harness", "checkers.promised_service"),
+    "harness/run/live_service.py": (
+        "harness",
+        "checkers.evidence.operations",
         "checkers._common.outages",
         "checkers.service_account",
     ),

@@ -234,19 +234,14 @@ def test_what_is_not_promised_and_not_asked_for_by_name_is_skipped_aloud(tmp_pat
 SHORT = ("--world=sim", "--system=proconsul", "--nodes=3", "--time-limit=4", "--seed=1", "--rate=20")
 
 
-def test_a_default_workload_that_the_time_limit_cannot_decide_is_skipped(tmp_path: Path) -> None:
-    done = run(*SHORT, "--nemesis=partition", store=tmp_path / "results")
-    assert "2 passed, 1 skipped" in done.stdout and not list(tmp_path.glob("results/gossip*"))
-    needed = re.search(r"skipping gossip: .* gossip needs (--time-limit=\d+) or more", done.stdout)[1]
-    assert (
-        "1 passed" in run(*SHORT, "--nemesis=partition", needed, "-kgossip", store=tmp_path / "long").stdout
-    )
+def test_a_run_goes_past_a_time_limit_that_is_too_short_for_its_workload(tmp_path: Path) -> None:
+    done = run(*SHORT, "--nemesis=partition", "-kgossip", store=tmp_path / "results")
+    assert "1 passed" in done.stdout and "so the run went past its time limit" in done.stdout
 
 
-@pytest.mark.parametrize("naming", ["--workload=gossip", "-kgossip"])
-def test_a_named_workload_stays_unknown_if_the_time_limit_is_too_short(tmp_path: Path, naming: str) -> None:
-    done = run(*SHORT, "--nemesis=partition", naming, store=tmp_path / "results", expect=1)
-    assert "gossip-partition: unknown" in done.stdout
+def test_a_workload_stays_unknown_if_the_users_faults_are_too_short(tmp_path: Path) -> None:
+    options = (*SHORT, "--nemesis=partition", "--fault-duration=1", "-kgossip")
+    assert "gossip-partition: unknown" in run(*options, store=tmp_path / "results", expect=1).stdout
 
 
 @pytest.mark.parametrize(

@@ -127,11 +127,10 @@ def test_a_machine_without_real_processes_skips_the_survey(
     assert {entry.world for entry in entries} == {"sim"} and claims.is_claim_test(entries[0])
 
 
-def test_a_short_time_limit_skips_only_the_workloads_that_were_not_named(tmp_path: Path) -> None:
+def test_a_short_time_limit_skips_no_workload(tmp_path: Path) -> None:
     table = '[[runs]]\nworld = "sim"\nnemesis = "partition"\ntime-limit = 10\n'
-    reasons = {entry.workload: entry.reason for entry in read(tmp_path, table).entries}
-    assert "gossip needs --time-limit=" in reasons["gossip"] and not reasons["register"]
-    assert [entry.state for entry in read(tmp_path, table + 'workload = "gossip"').entries] == ["planned"]
+    states = {entry.workload: entry.state for entry in read(tmp_path, table).entries}
+    assert states["gossip"] == states["register"] == "planned"
 
 
 def test_options_select_rows_and_only_the_known_weakness_is_excused(tmp_path: Path) -> None:
