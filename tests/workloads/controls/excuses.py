@@ -68,6 +68,9 @@ _EXCUSES = (
         "One client cannot write while it watches.",
     ),
     Excuse("events", "one-client", "unknown", "One client cannot see what reaches the other nodes."),
+    Excuse(
+        "cross-dc", "low-rate", "unknown", "With this seed, one datacenter gets no write after the last heal."
+    ),
     Excuse("kafka", "low-rate", "unknown", "The run ends before a client has an offset to commit."),
     Excuse("permissions", "low-rate", "unknown", "The run ends before an access is granted.", note="--rate"),
 )
