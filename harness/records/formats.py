@@ -15,12 +15,12 @@ VERDICTS = 7
 Format 2 names crashes as release 0.3.0 did. Format 3 has no excuses, and names failures in English.
 Format 4 has no `doubts` or findings in verdicts, and no `mismatch` in standings. Format 5 has no periods in
 exits, and no `start_line_name` in errors. Format 6 has no `hint`."""
-HISTORY = 6
+HISTORY = 7
 """history.jsonl. Each of its lines is an event, so test.json holds its version. Format 1 has no codes,
 and format 2 no responses, and no `fault_id`, which tells overlapping faults apart. Format 3 has no
 `ended_nodes`, `acts_like` or `failed` in faults, no `phase` or `overdue` in checks, and no `trickle`.
 Format 4 has `exits` only in the fault `terminate`. Format 5 has no function `control` of the nemesis, and no
-`is_deciding` in checks."""
+`is_deciding` in checks. Format 6 has no fault `silent-kill`, and no `has_missed_data` in power cuts."""
 TRACE = 1
 """protocol.jsonl. test.json holds its version too."""
 DIGEST = 4
@@ -57,13 +57,14 @@ SAMPLES = 2
 """samples.json. Format 1 has 0 in place of a figure that was not measured."""
 SIGHTINGS = 1
 """sightings.json."""
-SCENARIO = 9
+SCENARIO = 10
 """Version 2 added `healed`, `rejoined` and `lookups`, and version 3 `script`. Version 4 added `client`,
 `assertions`, `names` and `placement`, version 5 `startup`, and version 6 `script.background`. Version 7
 added `egress` in `placement`, the `key` of faults and steps, `wait` and `overlaps`. It also covers what 0.3.0
 wrote as version 6: `request` and `terminate` faults, and `names` without `placement`. Version 8 added
 `optional`, `key`, `origin`, `own_kinds`, and a key in `script.symptom`. Version 9 added the fault
-`readdress`, the action `error` of `request`, and `kept_disks` in power cuts."""
+`readdress`, the action `error` of `request`, and `kept_disks` in power cuts. Version 10 added the fault
+`silent-kill` in its place."""
 KEPT_FAILURE = 2
 """failure.toml. Format 1 has no `consequences`, `lost_before`, `lost_after` or `lost_while_down`."""
 
