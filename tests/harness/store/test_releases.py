@@ -211,6 +211,15 @@ def test_a_crash_image_of_format_5_has_what_its_report_needs_of_the_workload():
     assert image.unpack(RELEASES / "format-8/crash.image", Path("image")).record.drives_application
 
 
+def test_a_history_of_format_7_and_a_scenario_of_version_10_have_a_silent_kill():
+    run = RELEASES / "format-8/silent-kill"
+    assert run_directory.read_test_record(run).history_format == 7
+    [fault] = list_injected_faults(History.read(run / "history.jsonl"))
+    assert fault.kind == "silent-kill" and fault.record.has_taken_effect
+    script = scenario.read(run / "scenario.json").script
+    assert [step.f for step in script.steps] == ["start-silent-kill", "stop-silent-kill"]
+
+
 def test_a_history_of_format_4_keeps_the_meaning_of_its_fields():
     run = Path(shutil.copytree(RELEASES / "format-5", "run"))
     assert run_directory.read_test_record(run).history_format == 4
