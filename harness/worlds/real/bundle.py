@@ -110,6 +110,8 @@ def list_runtime_files() -> tuple[str, ...]:
     ):
         located = (str(distribution.locate_file(file)) for file in distribution.files or ())
         files.update(os.path.normpath(path) for path in located if os.path.isfile(path))
+    if (linked := ROOT / ".editable" / "splitbrain" / "__init__.py").exists():
+        files.add(str(linked))  # an editable install finds the package through this link
     return tuple(sorted(files))
 
 

@@ -2,11 +2,14 @@
 
 import subprocess
 import sys
+from contextlib import closing
 
 import pytest
 
 from splitbrain.harness.worlds import SetupError, conformance
+from splitbrain.harness.worlds.docker import images
 from splitbrain.harness.worlds.docker.cluster import Docker
+from splitbrain.harness.worlds.docker.engine import Engine
 from tests.harness.worlds.docker.adopted_probes import LentAdopted
 from tests.harness.worlds.docker.runs import ROOT, clean, cuts
 from tests.harness.worlds.lent import Lent
@@ -54,6 +57,8 @@ def test_tables_of_dead_runs_are_removed_in_every_family(engine, image):
     subprocess.run(engine.inside([sys.executable, "-c", code]), cwd=ROOT, check=True)
     assert clean().count("cuts of run dead") == 3
     assert cuts(engine) == before
+    with closing(Engine()) as again:  # `clean` has removed the image, which later tests use
+        images.build_default_image(again, lambda line: None)
 
 
 @pytest.mark.nightly
