@@ -163,6 +163,8 @@ class SimulatedLoop(NetworkingEventLoopBase):
         self._failure: BaseException | None = None
         self._dead: list[Any] = []
         """Tasks and asynchronous generators of dead processes."""
+        self._first_tasks: dict[Process, asyncio.Task[Any]] = {}
+        """The first task of each live process. One that waits for ever has no other reference."""
         self._over = False
         self._harness_signals: dict[int, Any] = {}
         self.set_exception_handler(self._report_unhandled_exception)
@@ -465,7 +467,8 @@ class SimulatedLoop(NetworkingEventLoopBase):
 
     def start(self, process: Process, main: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
         """Run a coroutine as the process's first task."""
-        return self.create_task(main, context=process.context.copy())
+        task = self._first_tasks[process] = self.create_task(main, context=process.context.copy())
+        return task
 
     def kill(self, process: Process) -> None:
         """Mark the process as dead, so that none of its callbacks runs again."""
@@ -476,6 +479,7 @@ class SimulatedLoop(NetworkingEventLoopBase):
         # Keep its tasks alive, because collecting them would run their `finally` clauses. The backlog may
         # hold the last references.
         self._dead += [task for task in self._list_tasks() if task.process is process]
+        self._first_tasks.pop(process, None)
         process.backlog.clear()
 
     def pause(self, process: Process) -> None:

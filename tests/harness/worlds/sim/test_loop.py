@@ -298,6 +298,23 @@ def test_processes_that_live_at_the_end_of_a_simulation_end_as_by_a_power_cut(si
     assert said == []
 
 
+def test_a_process_that_waits_for_ever_is_not_collected(simulate: Simulate) -> None:
+    async def scenario(loop: SimulatedLoop) -> None:
+        async def main() -> None:
+            try:
+                await asyncio.Event().wait()
+            finally:
+                said.append("finally")
+
+        loop.start(Process("n1", 1), main())
+        await asyncio.sleep(1)
+        gc.collect()
+
+    said: list[str] = []
+    simulate(scenario)
+    assert not said
+
+
 def test_a_process_can_be_killed_from_within(simulate: Simulate) -> None:
     """As a trap does: what is left of its callback runs, and nothing that it sets in motion."""
 
