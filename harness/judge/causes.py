@@ -134,14 +134,17 @@ def _find_loss_outside_windows(history: History, found: Verdict, windows: Sequen
 
 
 def _find_reads_of_unwritten_values(history: History) -> Iterator[Evidence]:
-    """Yield the reads of a register that return a value which no client has tried to write to it."""
+    """Yield the reads of a register or a queue that return a value which no client has tried to write."""
     invocations = [invoke for invoke, _ in history.pairs()]
-    if not {invoke.f for invoke in invocations} <= {"read", "write", "cas"}:
+    functions = {invoke.f for invoke in invocations}
+    if not (functions <= {"read", "write", "cas"} or functions <= {"enqueue", "dequeue"}):
         return
     written = {token for one in invocations for token in list_stored_values(one)}
+    written |= {identify_value(one.key, one.value) for one in invocations if one.f == "enqueue"}
     for invoke, done in history.pairs():
-        is_value = invoke.f == "read" and done is not None and done.type == "ok" and done.value is not None
-        if is_value and done is not None and identify_value(invoke.key, done.value) not in written:
+        if invoke.f not in ("read", "dequeue") or done is None or done.type != "ok":
+            continue
+        if done.value is not None and identify_value(invoke.key, done.value) not in written:
             yield Evidence(
                 kind="unexpected",
                 summary=f"Process {invoke.process} read {done.value!r}, which no client wrote.",

@@ -170,8 +170,11 @@ class _Violation:
         found, end = self._found, self._end
         if not self._is_application and (earlier := self._check_prefixes()):
             return earlier
+        only_loses_writes = self._windows and (end is None or end.loss is not None)
+        if only_loses_writes and (invented := causes.find_unwritten_values(self._history, found)):
+            return invented
         if self._windows and end is None:
-            return causes.find_unwritten_values(self._history, found) or self._check_to_end()
+            return self._check_to_end()
         if uncaused := causes.find_uncaused(self._history, self._terms, found, self._all):
             return uncaused
         if end is None:

@@ -6,6 +6,7 @@ from splitbrain import Exemption, History, Op
 from splitbrain.checkers.faults import FaultEffectiveness
 from splitbrain.checkers.invariant import FinalChecks
 from splitbrain.checkers.lifecycle import ObjectLifecycle
+from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.checkers.set_full import SetFull
 from splitbrain.harness.judge.exemptions import apply_terms
 from splitbrain.harness.judge.judgement import judge_run
@@ -230,3 +231,10 @@ def test_the_times_of_lost_and_surviving_writes():
     history = record_shop([0, 2, 3, 6], count=7, refused=1)
     writes = find_lost_writes(history, FinalChecks().check(history).evidence)
     assert [[at // 10**9 for at in times] for times in writes] == [[4, 5], [0, 2, 3, 8]]
+
+
+@pytest.mark.parametrize(("element", "outcome"), [(2, "allowed"), (900, "invalid")])
+def test_a_permitted_loss_excuses_no_element_that_was_never_in_a_linearizable_queue(element, outcome):
+    enqueues = [("enqueue", "q", one, "ok", one) for one in (1, 2)]
+    history = build_history([*enqueues, *fault(), ("dequeue", "q", None, "ok", element)])
+    assert apply_terms(Linearizable("queue"), unless()).check(history).valid == outcome
