@@ -117,6 +117,8 @@ class FaultEffectiveness:
     """The replicas of each service."""
     without_data: frozenset[str] = frozenset()
     """The nodes of the datacenters that have no data of the workload."""
+    is_mixture: bool = False
+    """Whether the user has asked for all faults. Those on files need no effect on nodes that write none."""
 
     @property
     def name(self) -> str:
@@ -154,7 +156,8 @@ class FaultEffectiveness:
                 ),
             )
         kinds = collect_fault_names(effective) - _list_kinds_that_missed_all_data(done)
-        missing = [" or ".join(sorted(asked)) for asked in self._requested if not asked & kinds]
+        diskless = _list_kinds_without_files(done) - kinds if self.is_mixture else set()
+        missing = [" or ".join(sorted(asked)) for asked in self._requested if not asked & (kinds | diskless)]
         cut_short = not len(history) or int(history.time[-1]) < self.time_limit * 1e9
         if (moment := _find_unfired_fault_trigger(history, done)) is not None and not cut_short:
             return self._build_inadequate_test_verdict(
@@ -254,7 +257,8 @@ class FaultEffectiveness:
             cuts = sum(fault.kind_definition.cuts for fault in effective)
             which = "The partition" if cuts == 1 else f"{len(idle):,} of {cuts:,} partitions"
             notes.append(f"{which} dropped no packet: the separated nodes sent each other nothing.")
-        if unused := sorted(one for names in self.asked for one in names - kinds if one.startswith(OPTIONAL)):
+        optional = {one for names in self.asked for one in names - kinds if one.startswith(OPTIONAL)}
+        if unused := sorted(optional | diskless):
             notes.append(f"Never took effect: {', '.join(unused)}.")
         notes += [
             spared,
@@ -303,7 +307,7 @@ class FaultEffectiveness:
                 return any(absence.away < set(replicas) for replicas in self.services)
             return self._is_majority(absence.rest)
 
-        if any(_has_new_leader(fault, frozenset()) for fault in effective):
+        if any(_has_new_leader(fault, self._find_leader_candidates(fault)) for fault in effective):
             return None
         return find_missing_takeover(history, self.nodes, is_replaceable)
 
@@ -490,6 +494,12 @@ def _describe_spared_services(effective: Sequence[Fault]) -> str | None:
     return None
 
 
+def _list_kinds_without_files(done: Sequence[Fault]) -> set[str]:
+    """Return the kinds that found only unwritten disks, apart from a power cut that has missed data."""
+    kinds = {fault.kind for fault in done if fault.record.has_only_unwritten_disks}
+    return kinds - _list_kinds_that_missed_all_data(done)
+
+
 def _explain_ineffective_faults(done: Sequence[Fault]) -> str:
     """Return advice on why the injected faults had no effect, or "" if the reason is unknown."""
     missed = [fault.record for fault in done if not fault.record.has_taken_effect]
@@ -497,7 +507,8 @@ def _explain_ineffective_faults(done: Sequence[Fault]) -> str:
     if unwritten := sorted({node for record in missed for node in record.unwritten or ()}):
         sentences.append(
             f"Nothing was ever written to the disk of {', '.join(unwritten)}. Keep the system's files in "
-            "its working directory, `{data}` (in an adapter: `cluster.get_home_directory(node)/data`)."
+            "its working directory, `{data}` (in an adapter: `cluster.get_home_directory(node)/data`), "
+            "or leave that fault out if the system has no files."
         )
     sentences += [
         own.explain_misses([fault.record for fault in done if type(fault.record) is own])

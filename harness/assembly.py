@@ -606,6 +606,7 @@ def _add_common_checkers(
         servers=test.nodes[: test.options.servers],
         nodes=test.nodes,
         requests_to=() if roles.has_majority and roles.has_replicas else test.options.client_nodes,
+        is_mixture=test.nemesis.name == "all",
         has_via=bool(roles.requests_to),
         expects_failover=roles.available is None or not roles.available.adds_faults,
         has_system_file="recovery" in declared.get_bound_origins(test.system),

@@ -255,7 +255,8 @@ def assign_timings(plan: FaultPlan, series: Sequence[FaultSeries], *, is_drawn: 
             return replace(one, timing="until")
         adds = one.has_alternatives and one.kind.isolates_nodes
         one = replace(one, may_test_availability=adds and not (has_run_times or plan.moment or plan.images))
-        if overlaps or CONSTANT in fault.variants:
+        # In a mixture, one kind of restart is as good as the next for seeing a recovery from them.
+        if overlaps or CONSTANT in fault.variants or (plan.mixture and one.kind.needs_restart):
             return replace(one, timing="overlapping")
         return replace(one, timing="given" if has_run_times or plan.mixture or _is_exact(fault) else "open")
 

@@ -207,7 +207,7 @@ class FaultCycle:
             outcome.seconds = max(outcome.seconds, (self._driver.now() - begin_ns) / 1e9)
             if wait and wait.has_broken_promise:
                 raise Ended
-            if not (outcome.has_taken_over and leader):
+            if leader is None or outcome.was_in_vain:  # a further start needs the successor
                 break
             leader = self._injector.get_polled_leader()
         await self._order_fault(series, Operation(turn.kind.stop_operation_name))
@@ -220,7 +220,7 @@ class FaultCycle:
     ) -> TakeoverWait | None:
         """Keep a fault until it is felt. Return the wait for a takeover, if there was one."""
         test, fault = self._test, turn.series.fault
-        loss = Loss.assess(test, turn.kind, record, leader, turn.series.aims_at_leader)
+        loss = Loss.assess(test, turn.kind, record, leader, fault)
         if not (fault.until or (turn.awaits_takeover and loss.is_awaited)):
             await self.wait(begin_ns + nanoseconds(max(turn.seconds, turn.min_seconds)))
             return None

@@ -44,7 +44,7 @@ class LiveService:
         """Whether the responses show only a part of a recovery."""
         self.first_success_ns: int | None = None
         self.last_error_ns: dict[str | None, int] = {}
-        """When each host last returned an error."""
+        """When the latest operation began that got an error from each host."""
         self.recovered: set[Hashable] = set()
         """The keys of the faults after which the clients were served as before."""
         self.recovering: set[Hashable] = set()
@@ -52,7 +52,7 @@ class LiveService:
         self._active: set[FaultId] = set()
         self._working: set[_Subject] = set()
         self._tallies: dict[_Subject, _Tally] = {}
-        self._open: dict[int | str, tuple[_Subject, _Tally]] = {}
+        self._open: dict[int | str, tuple[_Subject, _Tally, int]] = {}
 
     def record_client_event(self, event: Op) -> None:
         if event.f == "check":  # an application's check may query the lost service itself
@@ -63,9 +63,9 @@ class LiveService:
                 tally = self._tallies[subject] = _Tally(event.time, event.time)
             tally.last_ns = event.time
             tally.attempts += 1
-            self._open[event.process] = subject, tally
+            self._open[event.process] = subject, tally, event.time
             return
-        subject, tally = self._open.pop(event.process)
+        subject, tally, began_ns = self._open.pop(event.process)
         if event.type == "ok":
             self._working.add(subject)
             self.first_success_ns = self.first_success_ns or event.time
@@ -74,7 +74,7 @@ class LiveService:
         elif event.type == "ok" or _is_decline(event):
             tally.answered_ns = tally.answered_ns or event.time
         else:
-            self.last_error_ns[event.node] = event.time
+            self.last_error_ns[event.node] = max(began_ns, self.last_error_ns.get(event.node, 0))
 
     def record_nemesis_event(self, event: Op) -> None:
         if not is_fault_operation(event.f):

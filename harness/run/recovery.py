@@ -323,6 +323,8 @@ class RecoveryPhase:
 
     async def _conclude(self) -> None:
         seconds = (max(self.find_served_ns(), self._settling.settled_ns or 0) - self._healed_ns) / 1e9
+        if seconds > self._first_bound_seconds and not any(op.type == "ok" for op in self._earlier):
+            seconds += (self._healed_ns - self._fault_free_ns) / 1e9  # the outage began before this phase
         is_serving = self._has_recovered() and not self._evidence.has_shortfall()
         if is_serving and self._first_bound_seconds < seconds <= self._limit_seconds:
             note_missed_default(self.test, self.problems, "recover", seconds)

@@ -5,10 +5,11 @@ Rules
 1. The other nodes have *taken over* when they serve every kind of operation again. If the fault hit a known
    leader, the system must also name another one. The fault then goes on for a while, so that both sides get
    requests.
-2. A takeover is awaited if the lost nodes have replicas that can go on without them, and one of them may have
-   been the leader. It is not awaited if the system declares that it has no failover.
-3. A takeover is *required* if the user has aimed at the leader, or the system names a leader or a time for
-   its failover. Without one by the bound, the run is `unknown`.
+2. A takeover is awaited if the lost node has replicas that can go on without it, and it may have been the
+   leader. After the loss of several nodes, it is awaited only if it is promised, or the user has named them.
+   It is not awaited if the system declares that it has no failover.
+3. A takeover from one node is *required* if the user has aimed at the leader, or the system names a leader or
+   a time for its failover. Without one by the bound, the run is `unknown`.
 4. A fault that a promise of availability covers lasts until that promise is kept or broken. A broken one is
    watched until load cannot explain it, because its reruns share the processors.
 """
@@ -21,7 +22,9 @@ from dataclasses import dataclass
 
 from splitbrain.checkers.promised_service import PROOF_SECONDS
 from splitbrain.harness.faults.kinds import FaultKind, FaultRecord
+from splitbrain.harness.faults.plan import PlannedFault
 from splitbrain.harness.faults.timeline import LEADER_TARGETS, ClusterFaultState
+from splitbrain.harness.records.availability import LEADER
 from splitbrain.harness.records.losable_nodes import list_covering_entries
 from splitbrain.harness.run import absences
 from splitbrain.harness.run.driver import PhaseDriver
@@ -37,6 +40,8 @@ UNTIL_SERVICE_SECONDS = 3.0
 
 _SERVICE_OPERATIONS = 60
 _SERVICE_SECONDS_MIN, _SERVICE_SECONDS_MAX = 2.0, 10.0
+_CALM_NS = 2_100_000_000
+"""The time without errors after which `checkers.faults` also sees a takeover."""
 _LOOK_GROWTH = 0.125
 
 
@@ -67,8 +72,10 @@ class Loss:
     """Whether two nodes were cut apart, and either may be the one that has to take over."""
 
     @staticmethod
-    def assess(test: Test, kind: FaultKind, record: FaultRecord, leader: str | None, is_aimed: bool) -> Loss:
-        """Return the loss of a start with this record. `is_aimed` says that the user named the leader."""
+    def assess(
+        test: Test, kind: FaultKind, record: FaultRecord, leader: str | None, fault: PlannedFault
+    ) -> Loss:
+        """Return the loss of a start with this record. `leader` was known before it."""
         options, roles, promise = test.options, test.options.roles, test.options.roles.available
         down = frozenset(record.nodes or () if kind.kills or kind.pauses else ())
         state = ClusterFaultState(0, 0, cut=frozenset(record.cut or ()), dead=down)
@@ -84,13 +91,16 @@ class Loss:
         has_leader = leader in away
         is_promised = bool(promise and list_covering_entries(promise, options, away, has_leader=has_leader))
         has_no_failover = promise and (not promise.parts or (roles.has_majority and promise.without))
-        is_replaceable = _has_successors(test, away, is_aimed) and (is_promised or not has_no_failover)
+        # Several nodes may hold all copies of some data, although they are a minority.
+        is_bearable, is_aimed = is_promised or len(away) == 1, LEADER in fault.words
+        may_fail_over = is_promised or ((is_bearable or bool(fault.words)) and not has_no_failover)
+        is_replaceable = may_fail_over and _has_successors(test, away, is_aimed)
         is_due = is_replaceable and (has_leader or leader is None)
         return Loss(
             away,
             leader if is_due else None,
             is_awaited=is_due or is_promised,
-            is_required=is_due and (is_aimed or has_leader or roles.failover_seconds is not None),
+            is_required=is_due and is_bearable and bool(is_aimed or has_leader or roles.failover_seconds),
             is_promised=is_promised,
             is_symmetric=kind.cuts and leader is None and len(test.nodes) == 2,
         )
@@ -137,7 +147,8 @@ class TakeoverWait:
         if self.taken_over_ns is None:
             is_felt = self.is_served and seconds >= self.quiet_seconds
         else:
-            is_felt = now_ns >= self.taken_over_ns + self.service_seconds * 1e9
+            served = (now_ns - self.taken_over_ns) / 1e9 / self.service_seconds
+            is_felt = served >= (1 if self._is_calm(now_ns) else 2)  # some hosts may still be failing
         may_end = (is_felt and seconds >= self.min_seconds) or seconds >= self.bound_seconds
         return self._is_promise_decided(now_ns, seconds, may_end) if self.loss.is_promised else may_end
 
@@ -145,6 +156,9 @@ class TakeoverWait:
     def _hosts(self) -> list[str]:
         hosts = self.test.options.client_nodes
         return [host for host in hosts if host not in self.loss.away] or [*hosts]
+
+    def _is_calm(self, now_ns: int) -> bool:
+        return all(now_ns - self.service.last_error_ns.get(host, 0) > _CALM_NS for host in self._hosts)
 
     def _observe(self, now_ns: int) -> None:
         leader, must_replace = self.get_leader(), self.loss.leader is not None
@@ -162,8 +176,7 @@ class TakeoverWait:
         """Apply rule 4. The looks are few, because each one reads the history."""
         promise = self.test.options.roles.available
         assert promise is not None
-        last_error_ns = max(self.service.last_error_ns.get(host, 0) for host in self._hosts)
-        is_calm = self.is_served and now_ns - last_error_ns > self.service_seconds * 1e9 / 2
+        is_calm = self.is_served and self._is_calm(now_ns)
         if may_end and (is_calm or seconds >= absences.compute_promise_seconds(self.test)):
             return True
         is_overdue = not self.is_served and seconds >= promise.within_seconds + PROOF_SECONDS

@@ -3,8 +3,8 @@
 Rules
 -----
 1. A run *owes* a whole cycle to each fault whose timing the user left open, and to each of its named targets.
-   Without targets, each service of an application gets one. The run goes past its time limit for them.
-   Further faults follow only while they fit.
+   Without targets, the leader or each service of an application gets one, and a crash also hits all replicas
+   together. The run goes past its time limit for them. Further faults follow only while they fit.
 2. If no leader is known, a fault on the leader is repeated for each replica. Unless the user has aimed at the
    leader, that ends with the first takeover. If the user has, and no loss disturbs the clients, each replica
    is also lost for as long as a failover may take.
@@ -27,9 +27,15 @@ from dataclasses import replace
 from splitbrain.harness.faults.kinds import FaultKind
 from splitbrain.harness.faults.operations import is_fault_operation, is_fault_start
 from splitbrain.harness.faults.survival import Survival
-from splitbrain.harness.faults.timeline import Fault, collect_fault_names, list_effective_faults
+from splitbrain.harness.faults.timeline import (
+    Fault,
+    collect_fault_names,
+    list_effective_faults,
+    list_injected_faults,
+)
 from splitbrain.harness.faults.wording import format_nodes
 from splitbrain.harness.generator import Operation, nanoseconds
+from splitbrain.harness.records.availability import LEADER
 from splitbrain.harness.run import absences, evidence, takeover
 from splitbrain.harness.run.cycle import Ended, FaultCycle, Outcome, Turn
 from splitbrain.harness.run.driver import PhaseDriver
@@ -40,7 +46,9 @@ from splitbrain.harness.systems.addresses import explain_fixed_addresses
 from splitbrain.harness.systems.declared import list_replicated_nodes
 from splitbrain.harness.test import FaultSeries, Test
 from splitbrain.harness.verdict import NO_TAKEOVER
+from splitbrain.harness.workload_profile import get_profile
 
+_SUCCESSION = "succession"
 _LEAD_IN_SECONDS = 2.0
 _RETRIES = 3
 _RETRIED_FAULTS_MAX = 20
@@ -104,6 +112,7 @@ class TurnTaker:
         due_ns = driver.now()
         cycle.limit_ns += (longest_ns := compute_longest_wait_ns(test))
         await cycle.wait(due_ns + longest_ns, lambda: is_ready_for_faults(test, driver, due_ns))
+        await cycle.wait((self._service.first_success_ns or 0) + min(due_ns, nanoseconds(_LEAD_IN_SECONDS)))
         cycle.limit_ns += driver.now() - due_ns - longest_ns
         if first.timing == "until":
             await self._take_planned_turns()
@@ -163,7 +172,7 @@ class TurnTaker:
                 await self._take_whole_cycles(series, is_first=not own)
             elif own and is_hidden and series.timing != "overlapping":
                 for turn in itertools.islice(self._turns[series.name], 1):
-                    await self._take(replace(turn, awaits_takeover=False))
+                    await self._take(replace(turn, steps=turn.steps[:1], awaits_takeover=False))
         await self._retry_missed_faults()
         await self._test_detection()
         await self._test_availability()
@@ -187,16 +196,36 @@ class TurnTaker:
         turns = [*itertools.islice(self._turns[series.name], max(1, count))]
         if turns and (nodes := self._list_service_nodes(series)):
             turns = [replace(turns[0], steps=[Operation(turns[0].steps[0].f, node)]) for node in nodes]
+        elif turns and turns[0].steps[0].value == _SUCCESSION and not self._is_minority_bearable(series):
+            turns.insert(0, replace(turns[0], steps=[Operation(turns[0].steps[0].f, LEADER)]))
+        if turns and self._needs_crash_of_all(series):
+            turns.append(replace(turns[-1], steps=[Operation(turns[0].steps[0].f, "all")], seconds=1.0))
         aged_ns = self._choose_first_start_ns(series.kind)
         for number, turn in enumerate(turns):
             is_long = series.kind.isolates_nodes and not number
             long_seconds = self._test.long_fault_seconds * is_long
             steps = turn.steps[:1] if long_seconds else turn.steps
             first = replace(turn, steps=steps, min_seconds=long_seconds, not_before_ns=aged_ns)
-            if _is_on_leader(turn) and (series.aims_at_leader or self._may_need_takeover(series)):
+            is_leaders_turn = _is_on_leader(turn) and (series.aims_at_leader or not number)
+            if is_leaders_turn and (series.aims_at_leader or self._may_need_takeover(series)):
                 await self._hit_leader(first)
             else:
                 await self._take(first)
+
+    def _needs_crash_of_all(self, series: FaultSeries) -> bool:
+        """Return whether replicas could hide from each other's crashes that they keep nothing."""
+        kind = series.kind
+        is_crash = kind.kills and not (kind.is_graceful or kind.changes_addresses or series.fault.words)
+        has_data = get_profile(self._test.workload).stores_data
+        return is_crash and has_data and len(list_replicated_nodes(self._test.options)) > 1
+
+    def _is_minority_bearable(self, series: FaultSeries) -> bool:
+        """Return whether the loss of the leader with a minority will do to test a failover."""
+        options = self._test.options
+        return (
+            bool(series.fault.words or options.roles.available)
+            or min(options.servers, len(options.nodes)) < 5
+        )
 
     def _list_service_nodes(self, series: FaultSeries) -> list[str]:
         """Return a replica of each service of an application, if the user has left the targets open."""
@@ -220,11 +249,10 @@ class TurnTaker:
             for _ in list_replicated_nodes(test.options) or test.nodes[:1]:
                 outcome = await self._take(replace(turn, seconds=seconds))
                 has_taken_over |= outcome.has_taken_over
-                is_open = outcome.wait is not None and not has_taken_over
-                if outcome.knew_leader or outcome.was_in_vain or not (is_aimed or is_open):
+                if outcome.knew_leader or outcome.was_in_vain or (has_taken_over and not is_aimed):
                     return
                 turn = replace(turn, min_seconds=0.0)
-            if not is_open:
+            if has_taken_over or outcome.wait is None:
                 return
 
     def _find_aged_ns(self, kind: FaultKind) -> int:
@@ -256,8 +284,12 @@ class TurnTaker:
     async def _retry_missed_faults(self) -> None:
         by_name = {series.name: series for series in self._series if series.may_repeat}
         for attempt in range(_RETRIES):
+            faults = list_injected_faults(self._injector.build_history())
             effective = collect_fault_names(self._list_effective_faults())
-            unmet = (names & by_name.keys() for names in self._test.nemesis.asked if not names & effective)
+            # One more try gives a node the time to write. After that, its disk will stay unused.
+            futile = collect_fault_names([one for one in faults if attempt and one.record.unwritten])
+            repeatable = by_name.keys() - futile
+            unmet = (names & repeatable for names in self._test.nemesis.asked if not names & effective)
             missed = [min(names) for names in unmet if names]
             for name in missed if len(missed) <= _RETRIED_FAULTS_MAX else ():
                 for turn in itertools.islice(self._turns[name], 1):
@@ -345,7 +377,7 @@ def _find_loss_window_ns(test: Test, kind: FaultKind) -> int:
 def _is_on_leader(turn: Turn) -> bool:
     value = turn.steps[0].value
     words = value if isinstance(value, list | tuple) else [value]
-    return any(word in ("leader", "succession") for word in (*words, *turn.series.fault.all_victims))
+    return any(word in (LEADER, _SUCCESSION) for word in (*words, *turn.series.fault.all_victims))
 
 
 def _describe_missing_takeover(test: Test, turn: Turn, loss: takeover.Loss, seconds: float) -> str:

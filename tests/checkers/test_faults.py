@@ -9,6 +9,7 @@ import pytest
 from splitbrain.checkers.faults import FaultEffectiveness
 from splitbrain.harness.faults.timeline import ClusterFaultState
 from splitbrain.harness.history import NEMESIS, History, Op
+from tests.support.absences import build_history, lose
 from tests.support.fault_histories import CUT, HEAL, NODES, SECOND, judge
 
 HALVES = {"cut": [[a, b] for a in NODES for b in NODES if (a in ("n1", "n2")) != (b in ("n1", "n2"))]}
@@ -268,3 +269,12 @@ def test_requests_through_one_of_the_nodes_get_the_advice_for_services(host: str
 def test_faults_too_brief_for_any_success_are_reported() -> None:
     verdict = judge_requests_to("n2", seconds=9)
     assert (verdict.valid, "No operation succeeded during" in verdict.details["untested"]) == ("valid", True)
+
+
+@pytest.mark.parametrize(("is_mixture", "outcome"), [(True, "valid"), (False, "unknown")])
+def test_a_fault_on_files_need_not_hit_a_stateless_service_unless_it_was_named(is_mixture, outcome):
+    steps = lose("disk", "n1", 2, 4, unwritten=["n1"]) + lose("pause", "n2", 6, 8)
+    asked = [frozenset({"disk"}), frozenset({"pause"})]
+    verdict = FaultEffectiveness(asked, is_mixture=is_mixture).check(build_history(steps))
+    assert verdict.valid == outcome
+    assert ("Never took effect: disk" if is_mixture else "leave that fault out") in verdict.summary

@@ -171,6 +171,6 @@ def test_their_plan_can_be_read() -> None:
     assert len(plan.read(EXAMPLES / "night.toml", [], seed=0).entries) > len(get_workload_class_paths())
 
 
-def test_their_plan_never_falls_back_to_the_simulator() -> None:
+def test_their_plan_has_real_processes_by_default_and_a_sweep() -> None:
     tables = tomllib.loads((EXAMPLES / "night.toml").read_text())["runs"]
-    assert [table.get("world") for table in tables] == ["netns", "sim"]
+    assert [table.get("world") for table in tables] == [None, "sim"]

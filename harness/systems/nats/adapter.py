@@ -15,6 +15,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness import limits
+from splitbrain.harness.records.availability import AvailabilityPromise
 from splitbrain.harness.records.known import KnownResult
 from splitbrain.harness.records.promises import add_scheduling_margin
 from splitbrain.harness.remedies import describe_missing_dependency
@@ -193,6 +194,13 @@ class Nats(System):
 
     async def fetch_running_version(self, cluster: Cluster, options: Options) -> str:
         return str((await fetch_monitoring_data(cluster, options.nodes[0], "/varz"))["version"])
+
+    def get_availability_promise(self, options: Options, workload: str) -> AvailabilityPromise | None:
+        """Declare that no server takes over a stream that has only one replica."""
+        is_unreplicated = (
+            options.nodes[1:] and not options.adopted and nats_settings.get_replica_count(options) == 1
+        )
+        return AvailabilityPromise(without=()) if is_unreplicated else None
 
     async def fetch_leader_node(self, cluster: Cluster, options: Options) -> str | None:
         """Return the leader of the workload's stream: the node that most servers name.

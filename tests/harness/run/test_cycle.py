@@ -111,6 +111,14 @@ def test_each_replica_stands_in_for_a_leader_that_the_system_does_not_name(play)
     assert sorted(node for fault in run["faults"] for node in fault.nodes) == ["n1", "n2", "n3", "n4", "n5"]
 
 
+@pytest.mark.parametrize("declares", ["nothing", "no-failover"])
+def test_a_plain_kill_hits_all_replicas_together_even_in_a_short_run(play, declares):
+    case = replace(CLUSTER.twin, faults="kill", leader="unnamed", takeover="1s", declares=declares)
+    victims = [fault.nodes for fault in play(case, "--time-limit=3")["faults"]]
+    assert victims[-1] == {"n1", "n2", "n3"}
+    assert declares == "nothing" or frozenset().union(*victims[:-1]) == victims[-1]
+
+
 def test_no_fault_starts_before_a_slow_recovery_is_over(play):
     run = play(replace(SERVER.twin, recovery="15s"), "--time-limit=90")
     gaps = [later.begin_ns - one.end_ns for one, later in zip(run["faults"], run["faults"][1:], strict=False)]
