@@ -253,7 +253,8 @@ def assign_timings(plan: FaultPlan, series: Sequence[FaultSeries], *, is_drawn: 
         fault, has_run_times = one.fault, plan.interval or plan.duration
         if fault.until:
             return replace(one, timing="until")
-        adds = one.has_alternatives and one.kind.isolates_nodes
+        has_own_times = fault.every or fault.duration or fault.times or fault.trigger != Trigger()
+        adds = one.kind.isolates_nodes and not (has_own_times or fault.is_irregular or fault.links)
         one = replace(one, may_test_availability=adds and not (has_run_times or plan.moment or plan.images))
         # In a mixture, one kind of restart is as good as the next for seeing a recovery from them.
         if overlaps or CONSTANT in fault.variants or (plan.mixture and one.kind.needs_restart):

@@ -66,7 +66,11 @@ def map_targets(test: Test) -> dict[str, Sequence[str]]:
     """Return the kinds of fault that the run may add, each with the user's words for it."""
     if test.is_simulated or not compute_promise_seconds(test):
         return {}
-    return {one.kind.name: one.fault.words for one in test.nemesis.series if one.may_test_availability}
+    series = [one for one in test.nemesis.series if one.may_test_availability]
+    targets: dict[str, Sequence[str]] = {}
+    for one in series:
+        targets[one.kind.name] = (*targets.get(one.kind.name, ()), *one.fault.words)
+    return targets | {one.kind.name: () for one in series if not one.fault.words}
 
 
 def compute_promise_seconds(test: Test) -> float:

@@ -93,6 +93,22 @@ def test_each_node_that_may_be_away_is_tried_if_the_targets_include_it(tmp_path,
     assert list_added(test, build_history(lose("kill", "n3", 2, 4))) == added
 
 
+@pytest.mark.parametrize(
+    ("nemesis", "targets"),
+    [
+        ("partition:cache", {"partition": ("cache",)}),
+        ("kill:cache,kill:db", {"kill": ("cache", "db")}),
+        ("kill:cache,kill", {"kill": ()}),
+        ("kill:cache[start=2]", {}),
+    ],
+)
+def test_a_fault_on_a_service_tests_its_promise(tmp_path, nemesis, targets):
+    services = "".join(f'service.{name}.command = "true"\n' for name in ("api", "cache", "db"))
+    promise = 'available = { without = ["cache", "db"], within = "5s" }'
+    (file := tmp_path / "app.toml").write_text(f'port = 80\nrequests_to = ["api"]\n{promise}\n{services}')
+    assert map_targets(build_test(f"--system={file}", f"--nemesis={nemesis}")) == targets
+
+
 def test_a_built_in_adapter_adds_no_fault():
     steps = lose("kill", "n1", 2, 6, target="leader")
     assert list_added(build_test("--nemesis=kill"), build_history(steps, down(2, 4))) == []
