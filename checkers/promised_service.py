@@ -200,6 +200,9 @@ class PromisedService:
             longest = max(undecided, key=lambda one: one.absence.period.seconds)
             needed = self.promise.within_seconds + PROOF_SECONDS
             why = f"the fault ended before the rest was seen to serve. It must last {needed:g} s"
+            period = longest.absence.period
+            if all(one.end_ns - one.begin_ns >= needed * 1e9 for one in period.faults):
+                why = "another fault overlapped it before the rest was seen to serve"
             if longest.outage:
                 why = "the rest served late, but a node may still have been recovering from an earlier fault"
             gaps.append(f"Service while {longest.absence.describe()}: {why}.")

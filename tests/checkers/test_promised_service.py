@@ -213,3 +213,15 @@ def test_a_fault_in_a_datacenter_without_data_tests_no_failover(kind, lost, has_
     assert ("tested" in PromisedService(promise, options, 20, empty).check(history).details) == has_data
     faults = FaultEffectiveness(nodes=nodes, datacenters=datacenters, without_data=empty).check(history)
     assert ("A failover in dc2" in faults.details.get("untested", "")) != has_data
+
+
+@pytest.mark.parametrize(
+    ("steps", "why"),
+    [
+        ([*lose("kill", "n1", 2, 16), *lose("pause", "n2", 2.1, 16.1)], "another fault overlapped it"),
+        (lose("kill", "n1", 2, 4), "the fault ended before"),
+    ],
+)
+def test_an_untested_promise_names_the_cause(steps, why):
+    verdict = check(build_history(sorted(steps, key=lambda step: step[0]), down(2, 17)))
+    assert why in verdict.details["untested"][0]
