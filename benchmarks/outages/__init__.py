@@ -17,7 +17,7 @@ Rules
 3. A run shows a bug if it has one of the bug's failure keys, and one of the bug's faults has hit the bug's
    service. No message is read.
 4. The bug is found as a failure if such a run is red. It is found as a finding if the hunt has excused such a
-   run, as it does after a new address.
+   run, as releases up to 0.7.0 did after a new address.
 5. Every other failure or excused failure is listed, for either release.
 
 Two bugs can have the same key, so rule 3 is weaker for a run with further faults. The report therefore names

@@ -3,8 +3,8 @@
 Rules
 -----
 1. A cell passes if the promises hold and the service returns.
-2. A cell is known if it has only open failures, or an outage that is itself exempted or is the finding of an
-   advisory cell. Other findings and exemptions explain no outage.
+2. A cell is known if it has only open failures, or an outage that is itself exempted or that an earlier
+   release stored as a finding. Other findings and exemptions explain no outage.
 3. A cell whose fault missed has tested nothing, whatever its outcome. A failure counts even then.
 4. A hunt aims faults at every node, also at one that nothing replaces. Unless the system declares a failover,
    an outage during such a fault is a measurement, and costs no verdict. No declaration covers the

@@ -167,7 +167,7 @@ def list_counted_trials(record: NightRecord) -> list[EntryRecord]:
 
 def list_waiting_runs(entry: EntryRecord) -> list[RunRecord]:
     """Return the runs that were ended while work or a service was missing, unless a later one finished."""
-    if entry.is_advisory or entry.state == "running" or not entry.runs or entry.runs[-1].outcome is not None:
+    if entry.state == "running" or not entry.runs or entry.runs[-1].outcome is not None:
         return []
     return [run for run in entry.runs if run.folder and run.missing]
 
@@ -214,7 +214,7 @@ def _list_doubts(record: NightRecord) -> list[NeverPassed]:
     for entry in record.entries:
         subjects = dict.fromkeys(_list_subjects(entry))
         if judge_cell(entry) == "no verdict":
-            for subject in () if entry.is_advisory else subjects:
+            for subject in subjects:
                 doubted[subject].append(entry)
         elif find_trial_outcome(entry) in KEPT | FAILED:
             settled.update(subjects)
@@ -258,7 +258,7 @@ def _list_subjects(entry: EntryRecord) -> Iterator[Subject]:
 
 
 def _find_hang_seconds(record: NightRecord) -> float:
-    cut_off = (entry for entry in record.entries if not (entry.trial_runs or entry.is_advisory))
+    cut_off = (entry for entry in record.entries if not entry.trial_runs)
     waits = [run.waited_seconds for entry in cut_off for run in entry.runs]
     trials = (run.trial for run in record.list_first_runs())
     waits += (trial.images.waited_seconds for trial in trials if trial and trial.images)

@@ -299,7 +299,7 @@ class EntryRecord(msgspec.Struct, kw_only=True):
     cell: Cell | None = None
     """The cell of the checklist that the trial tests. A second attempt is another entry."""
     is_advisory: bool = False
-    """Whether the trial's failures are only findings, because the user has not named its fault."""
+    """Whether the trial's failures were stored as findings, as releases up to 0.7.0 did for a new address."""
 
     @property
     def redacted_options(self) -> list[str]:

@@ -1,4 +1,4 @@
-"""Which nodes may return at a new address, and whether the system claims to survive that."""
+"""Which nodes may return at a new address."""
 
 from __future__ import annotations
 
@@ -54,8 +54,3 @@ def check_plan_for_fixed_addresses(plan: FaultPlan, system: System, options: Opt
         if not named:
             skipped |= {f"{fault.kind} of {node}": why for node, why in fixed.items()}
     return skipped
-
-
-def is_fault_named(system: System, options: Options, kind: str, node: str) -> bool:
-    """Return whether the system's description says by name that the node survives this kind of fault."""
-    return kind in system.search_space.must_survive or kind in options.roles.survives.get(node, ())

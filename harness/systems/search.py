@@ -68,9 +68,6 @@ class SearchSpace:
     client_timeout_seconds: float | None = None
     """For a client library that retries by itself, the longest time until it gives up on a request. Hunts
     then delay its requests for longer than that, and lose their responses."""
-    must_survive: Sequence[str] = ()
-    """The faults that only some deployments have, and that this one does: "readdress". Without the name, a
-    hunt reports a failure under such a fault as a finding."""
 
     def draw_settings(self, random: Random) -> dict[str, str]:
         """Draw some of the settings that every version has. Raises ValueError if the space is invalid."""
@@ -99,20 +96,7 @@ class SearchSpace:
             return f"`client_timeout_seconds` must be a number above 0, not {timeout!r}"
         if not isinstance(self.reads, list | tuple) or any(one not in _READ_MODES for one in self.reads):
             return f"`reads` must list some of {', '.join(_READ_MODES)}, not {self.reads!r}"
-        return find_must_survive_error(self.must_survive)
-
-
-def find_must_survive_error(kinds: object) -> str | None:
-    """Return what is wrong with a value of `must_survive`, or None."""
-    from splitbrain.harness.faults.kinds import KINDS
-
-    known = [name for name, kind in KINDS.items() if kind.changes_addresses]
-    if isinstance(kinds, list | tuple) and all(one in known for one in kinds):
         return None
-    return (
-        f"`must_survive` may list only {', '.join(known)}, not {kinds!r}; a failure under any other fault "
-        "always counts"
-    )
 
 
 def _has_only_positive(numbers: object, *types: type) -> bool:

@@ -20,7 +20,6 @@ from splitbrain.harness.scenarios import files
 from splitbrain.harness.scenarios.fault_script import FaultScript, ScriptStep
 from splitbrain.harness.scenarios.model import Fault, Scenario
 from splitbrain.harness.systems import Options, addresses
-from splitbrain.harness.systems.described.reading import InvalidSystemFile
 from splitbrain.harness.systems.described.roles import assign_roles
 from splitbrain.harness.systems.described.system import create_system_from_file
 from splitbrain.harness.systems.etcd.adapter import Etcd
@@ -238,10 +237,5 @@ def test_a_plan_reports_a_fixed_address_and_cannot_name_it(tmp_path):
         check("readdress", Proconsul(), Options(("n1",), 1, client=["client"]))
 
 
-def test_a_file_names_the_fault_and_no_other_kind_covers_it(tmp_path):
-    assert not addresses.is_fault_named(*read_system(tmp_path, ""), "readdress", "worker")
-    named = read_system(tmp_path, 'hunt.must_survive = ["readdress"]')
-    assert addresses.is_fault_named(*named, "readdress", "worker")
-    with pytest.raises(InvalidSystemFile, match="hunt: `must_survive` may list only readdress"):
-        read_system(tmp_path, 'hunt.must_survive = ["readress"]')
+def test_no_other_kind_covers_a_new_address():
     assert not Survival({"n1": [*KINDS.keys() - {"readdress"}]}).is_survived("n1", "readdress")

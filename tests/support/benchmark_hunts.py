@@ -3,11 +3,9 @@
 import json
 
 from splitbrain.harness import store
-from splitbrain.harness.history import History
-from splitbrain.harness.judge.advisory import demote_failures
 from splitbrain.harness.store import night
 from splitbrain.harness.store.checklist import Cell
-from splitbrain.harness.verdict import Evidence, Verdict
+from splitbrain.harness.verdict import Evidence, Excuse, Verdict
 
 
 def write_history(directory, faults):
@@ -38,8 +36,9 @@ def write_trial(root, faults, anomaly, cell=None):
         outcome=outcome, summary="stuck", verdicts=[verdict], problems=[], operations=1, counts={}, seconds=9
     )
     is_advisory = cell == Cell("db", "new address")
-    if is_advisory:
-        demote_failures(results, History.read(directory / "history.jsonl"), "db")
+    if is_advisory:  # as the releases up to 0.7.0 stored it
+        verdict.valid = results.outcome = "allowed"
+        verdict.excuse = Excuse("exemption", "fixed-addresses", "It does not promise that.")
     store.write(directory / "verdicts.json", results)
     trial = night.TrialRecord(symptoms=[], faults={}, aimed=0, events=[])
     run = night.RunRecord(folder=str(directory.relative_to(root)), outcome=results.outcome, trial=trial)

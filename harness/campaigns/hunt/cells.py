@@ -47,7 +47,7 @@ from splitbrain.harness.run.starvation import compute_conclusive_seconds
 from splitbrain.harness.store.checklist import FAILOVER_PREFIX, Cell
 from splitbrain.harness.store.chosen_load import OPERATIONS_MIN
 from splitbrain.harness.store.night import MeasuredLoad
-from splitbrain.harness.systems.addresses import explain_fixed_addresses, is_fault_named
+from splitbrain.harness.systems.addresses import explain_fixed_addresses
 from splitbrain.harness.workload_profile import get_profile
 
 CHECKLIST = "checklist"
@@ -221,7 +221,7 @@ class CellBuilder:
 
     def build_trial(self, row: Row, column: Column, seed: int) -> Trial:
         """Return the cell's trial. Raises PlanError if the world or the system cannot have its fault."""
-        test, timing, workload = self._test, self._choose_timing(row, column), self.workloads[row.workload]
+        timing, workload = self._choose_timing(row, column), self.workloads[row.workload]
         load = self.loads.get(workload)
         options = fill_in_options(
             self._given,
@@ -238,9 +238,6 @@ class CellBuilder:
         except (WrongOption, NemesisError) as error:
             raise PlanError(str(error)) from error
         entry.plan_names, entry.cell = [CHECKLIST], Cell(row.name, column.name)
-        entry.is_advisory = get_fault_kind(column.kind).changes_addresses and not any(
-            is_fault_named(test.system, test.options, column.kind, node) for node in row.nodes or test.nodes
-        )
         return trial
 
     def _plan(self, row: Row, column: Column, timing: _Timing) -> FaultPlan:

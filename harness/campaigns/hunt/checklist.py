@@ -33,7 +33,6 @@ from splitbrain.harness.campaigns.hunt.space import TrialSpace
 from splitbrain.harness.campaigns.night.plan import PlanError, Trial
 from splitbrain.harness.judge.cells import judge_cell
 from splitbrain.harness.judge.hunts import find_deciding_cells
-from splitbrain.harness.kept.needs import split_label
 from splitbrain.harness.run.capacity import UTILIZATION
 from splitbrain.harness.store import night
 from splitbrain.harness.store.checklist import Cell, ChecklistRecord, Mode, PlannedCell
@@ -161,14 +160,10 @@ class Checklist:
         """Return the cell's trial, or else record why it has none."""
         seed = Random(f"{self._hunt.seed}/{task.row.name}/{task.column.name}/{attempt}").getrandbits(31)
         try:
-            trial = self._builder.build_trial(task.row, task.column, seed)
+            return self._builder.build_trial(task.row, task.column, seed)
         except PlanError as error:
             task.planned.reason = str(error)
             return None
-        needs = (label for kept in self._record.kept for labels in kept.needs for label in labels)
-        # A kept failure names its fault too.
-        trial.entry.is_advisory &= all(split_label(label)[0] != task.column.kind for label in needs)
-        return trial
 
 
 def _choose_tier(row: cells.Row, column: Column, *, is_called: bool, is_lone: bool) -> Tier:

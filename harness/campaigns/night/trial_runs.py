@@ -30,7 +30,6 @@ from splitbrain.harness.execution import (
 )
 from splitbrain.harness.execution.supervisors import TerminalSupervisor
 from splitbrain.harness.history import History
-from splitbrain.harness.judge.advisory import demote_failures
 from splitbrain.harness.judge.cells import accept_missing_failover
 from splitbrain.harness.judge.losses import count_losses, is_far_larger
 from splitbrain.harness.records.failure_kinds import NOT_SET_UP
@@ -191,8 +190,6 @@ class TrialRuns(EntryRuns):
         if not is_whole_loss or (self._roles.failover_seconds is None and self._roles.available is None):
             accept_missing_failover(results, history)
         super()._review(done, record, history, results)
-        if self.entry.cell is not None and self.entry.is_advisory:
-            demote_failures(results, history, self.entry.cell.row)
         return self._add_failures(done, record, history, results) or self._is_cell(done)
 
     def _is_cell(self, run: RunRecord) -> bool:

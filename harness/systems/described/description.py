@@ -22,7 +22,6 @@ class HuntTable(msgspec.Struct, forbid_unknown_fields=True):
     nodes: list[Count] = []
     events: dict[str, str] = {}
     moments: dict[str, str] = {}
-    must_survive: list[str] = []
 
 
 @dataclass(frozen=True)

@@ -29,7 +29,6 @@ from splitbrain.harness.systems.described.traffic import (
     read_traffic,
 )
 from splitbrain.harness.systems.described.unused import warn_of_idle_keys
-from splitbrain.harness.systems.search import find_must_survive_error
 from splitbrain.harness.text_files import InvalidToml, UnsupportedEncoding, parse_toml, read_text
 
 
@@ -74,8 +73,6 @@ def _read_parts(reader: Reader) -> Description:
     parts = (deployment, traffic, read_guarantees(reader, traffic), read_administration(reader, deployment))
     warn_of_idle_keys(reader, traffic)
     hunt = reader.convert(top.hunt, HuntTable, "hunt.")
-    if error := find_must_survive_error(hunt.must_survive):
-        raise reader.fail("hunt", error)
     limits.NODES.check(max(hunt.nodes, default=0), f"{reader.file}: hunt.nodes")
     options = {
         **list_deployment_options(reader),

@@ -60,7 +60,6 @@ class DescribedSystem(WithServices, WithClients, WithGuarantees):
             nodes=description.hunt.nodes or [description.nodes],
             moments=description.hunt.moments,
             events=description.hunt.events,
-            must_survive=description.hunt.must_survive,
         )
         self.log_patterns = description.logs
         self.failing_findings, self.ignored_findings = description.findings

@@ -63,7 +63,6 @@ SEARCH_SPACE = SearchSpace(
         Setting("test_sizes", tuple(_draw_sizes(Random(seed)) for seed in range(8))),
     ),
     reads=("default", "stale"),
-    must_survive=("readdress",),
     topologies=(
         # Three servers are cheap to simulate, and each of them matters for the quorum.
         *2 * ((1, 3, 0), (1, 3, 1), (1, 3, 2), (1, 5, 0)),

@@ -74,21 +74,24 @@ def test_a_red_failure_outweighs_any_doubt():
     assert judge_hunt(build_hunt(DOUBT, DOUBT, build_trial("invalid", "pause db"))).outcome == "invalid"
 
 
-def test_advisory_and_cut_off_trials_raise_no_doubt_about_their_fault():
-    advisory, cut_off = (build_trial("unknown", "kill db", cell=OUTAGE) for _ in range(2))
-    advisory.is_advisory = True
+def test_cut_off_trials_raise_no_doubt_about_their_fault():
+    cut_off = build_trial("unknown", "kill db", cell=OUTAGE)
     cut_off.runs, cut_off.state, cut_off.reason_code = [], "interrupted", OUT_OF_TIME
-    assert judge_hunt(build_hunt(*PASSES, advisory, advisory, cut_off, cut_off)).outcome == "valid"
+    assert judge_hunt(build_hunt(*PASSES, cut_off, cut_off)).outcome == "valid"
 
 
-@pytest.mark.parametrize(("is_advisory", "outcome"), [(True, "valid"), (False, "unknown")])
+def test_a_failure_after_a_new_address_fails_the_hunt():
+    failed = build_trial("no liveness", "readdress db", cell=("db", "new address"))
+    assert judge_hunt(build_hunt(*PASSES, failed)).outcome == "no liveness"
+
+
 @pytest.mark.parametrize("wait", [{"missing": "api is down."}, {"waited_seconds": 200}])
-def test_an_ended_wait_is_no_doubt_if_its_failure_would_be_a_finding(wait, is_advisory, outcome):
+def test_an_ended_wait_after_a_new_address_is_a_doubt(wait):
     waiting = build_trial("unknown", "readdress db", cell=("db", "new address"))
-    waiting.state, waiting.reason_code, waiting.is_advisory = "interrupted", OUT_OF_TIME, is_advisory
+    waiting.state, waiting.reason_code = "interrupted", OUT_OF_TIME
     waiting.runs = [RunRecord(folder=waiting.runs[0].folder, **wait)]
     summary = summarize(build_hunt(*PASSES, waiting))
-    assert (summary.outcome, summary.checklist.cells[0].status) == (outcome, "no verdict")
+    assert (summary.outcome, summary.checklist.cells[0].status) == ("unknown", "no verdict")
 
 
 def test_the_majority_leaves_out_cells_that_missed_or_were_tried_again():
@@ -131,7 +134,7 @@ def build_outage(*allowed_keys):
     return Impact(has_returned=False, damage=tuple(Damage(key=key) for key in allowed_keys))
 
 
-def test_the_finding_of_a_new_address_explains_an_outage():
+def test_a_stored_finding_of_a_new_address_explains_an_outage():
     trial = build_trial("allowed", "readdress db", impact=build_outage("crash:exit"))
     trial.is_advisory = True
     assert judge_cell(trial) == "known"

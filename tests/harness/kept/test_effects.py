@@ -5,7 +5,6 @@ import pytest
 from splitbrain.harness.campaigns.night.cross_check import JudgedRun, cross_check
 from splitbrain.harness.campaigns.night.gate import Gate
 from splitbrain.harness.history import NEMESIS, History, Op
-from splitbrain.harness.judge.advisory import demote_failures
 from splitbrain.harness.judge.judgement import judge_run
 from splitbrain.harness.judge.third_party import BACK
 from splitbrain.harness.options import parse_run_options, resolve
@@ -159,12 +158,10 @@ def test_a_loss_explains_only_that_its_own_writes_were_not_seen(build_record, do
 
 
 @pytest.mark.parametrize("has_outage", [False, True])
-def test_an_open_loss_leaves_an_outage_after_a_new_address_a_finding(build_record, has_outage):
+def test_an_open_loss_does_not_hide_an_outage_after_a_new_address(build_record, has_outage):
     problems = [ProblemRecord(kind="recovery", message="no answer")] * has_outage
     run = judge(keep(), build_record("readdress"), [("readdress", DB)], [19], problems)
-    demote_failures(run.results, run.history, "db")
-    assert (run.results.counted_outcome, run.results.is_open) == ("allowed", not has_outage)
-    assert ("gets a new address: Did not recover" in run.results.summary) == has_outage
+    assert run.results.is_red == has_outage
 
 
 @pytest.mark.parametrize(

@@ -109,10 +109,9 @@ def test_a_fault_that_the_world_lacks_gets_no_advice_on_a_plan():
     assert reason.startswith("readdress: the world cannot") and "change the fault" not in reason
 
 
-def test_only_a_new_address_that_the_file_does_not_name_is_advisory():
-    assert {cell[1] for cell, entry in Hunt().start_all().items() if entry.is_advisory} == {"new address"}
-    named = Hunt(text=APPLICATION + '[hunt]\nmust_survive = ["readdress"]').start_all()
-    assert not named["db", "new address"].is_advisory
+def test_a_new_address_is_tried_unless_the_file_rules_it_out():
+    assert ("db", "new address") in Hunt().start_all()
+    assert "survives" in Hunt(text=f'survives = ["kill"]\n{APPLICATION}').reasons["db", "new address"]
     assert Hunt(text=APPLICATION.replace('"api" }', '"api {db}" }')).reasons["db", "new address"]
 
 

@@ -9,10 +9,7 @@ import pytest
 from splitbrain.harness import store
 from splitbrain.harness.campaigns.hunt.planner import Planner
 from splitbrain.harness.cli import main
-from splitbrain.harness.history import History
-from splitbrain.harness.judge.advisory import demote_failures
-from splitbrain.harness.store import ProblemRecord, night
-from splitbrain.harness.store.coverage import collect_findings
+from splitbrain.harness.store import night
 from tests.support.commands import SPLITBRAIN, require_programs, run, run_test
 from tests.support.night_command import last
 
@@ -79,19 +76,9 @@ def test_a_caller_that_then_stays_down_has_crashed(tmp_path):
 
 @pytest.mark.nightly
 @pytest.mark.usefixtures("real_processes")
-def test_a_new_address_excuses_only_what_followed_it(tmp_path):
-    found = run_relay(tmp_path, "resolves-once", "readdress:db[start=~2 duration=1]")
-    assert found["outcome"] == "no liveness"
-    directory = tmp_path / found["path"]
-    history = History.read(directory / "history.jsonl")
-    results = store.read_results(directory)
-    results.problems.append(ProblemRecord(kind="crash", message="api ended", at=0.1, node="api"))
-    demote_failures(results, history, "db")
-    assert results.is_red
-    results.problems.pop()
-    demote_failures(results, history, "db")
-    assert results.outcome == "allowed"
-    assert "must_survive" in collect_findings(results.verdicts)["The system fails if db gets a new address"]
+@pytest.mark.parametrize(("bug", "outcome"), [("resolves-once", "no liveness"), ("none", "valid")])
+def test_an_outage_after_a_new_address_fails(tmp_path, bug, outcome):
+    assert run_relay(tmp_path, bug, "readdress:db[start=~2 duration=1]")["outcome"] == outcome
 
 
 @pytest.mark.nightly
