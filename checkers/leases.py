@@ -1,7 +1,8 @@
 """Leases with keys: the keys exist while their lease is kept alive, and are deleted together when it ends.
 
 Operations (the key of all but `read` is the lease's name, which is granted once)
-    grant   {"ttl": seconds, "keys": [key, ...]} -> {"ttl": the granted seconds}; it also creates the keys
+    grant   {"ttl": seconds, "keys": [key, ...]} -> {"ttl": the granted seconds}; it also creates the keys.
+            With "agent": true, the lease belongs to a node, and ends if that node leaves the cluster
     renew   restarts the TTL
     revoke  ends the lease
     read    -> the keys that exist; it must be linearizable
@@ -15,6 +16,7 @@ Verifies
     ends within the grace, with a key that is 20 s past its TTL.
 Does not verify
     that a renewal is refused only if the lease has ended; when a lease expires whose renewals have lapsed.
+    An agent's lease may end at any time after a fault that can make a node leave, or give it a new identity.
     An early or overdue expiry is `allowed` once a clock fault has begun.
 Crashed operations
     A crashed grant may have created some keys, which must only expire. A crashed renewal may extend the
@@ -41,6 +43,7 @@ from splitbrain.checkers._common.calls import (
     build_evidence_per_anomaly_kind,
 )
 from splitbrain.checkers._common.time_bounds import build_lateness_excuse_details
+from splitbrain.harness.faults.kinds import FaultKind
 from splitbrain.harness.faults.operations import find_first_start
 from splitbrain.harness.faults.timeline import find_last_heal_time_ns
 from splitbrain.harness.history import History
@@ -58,6 +61,7 @@ little longer, but not for every system's grace."""
 class _LeaseGrantFields(msgspec.Struct):
     ttl: float
     keys: frozenset[str] = frozenset()
+    agent: bool = False
 
 
 class _ReadOfLeasedKeys(NamedTuple):
@@ -70,6 +74,7 @@ class _Lease:
     grant: Call
     keys: frozenset[str]
     ttl_ns: int
+    belongs_to_agent: bool
     renewals: list[Call] = field(default_factory=list)
     revocations: list[Call] = field(default_factory=list)
 
@@ -98,7 +103,14 @@ class Leases:
             return Verdict(checker=self.name, valid="unknown", summary=f"{error}.")
         healed = find_last_heal_time_ns(history)
         granted = [lease for lease in leases if lease.grant.ended is not None]
-        anomalies = [one for lease in granted for one in _check_deletion_of_leased_keys(lease, reads)]
+        removal = find_first_start(history, _may_remove_node)
+        removed = math.inf if removal is None else removal.index
+        anomalies = [
+            one
+            for lease in granted
+            for one in _check_deletion_of_leased_keys(lease, reads)
+            if not (lease.belongs_to_agent and one.kind == _EARLY and removed < one.last_index)
+        ]
         lingering: list[Anomaly] = []
         if self.grace is not None and healed is not None:
             grace_ns = int(self.grace * 1e9)
@@ -141,6 +153,13 @@ class Leases:
         return Verdict(checker=self.name, valid="valid", summary=summary, details=details)
 
 
+def _may_remove_node(kind: FaultKind) -> bool:
+    """Return whether a fault may take a node out of the cluster. An unknown one may do anything."""
+    is_failure = kind.isolates_nodes or kind.affects_only_links or kind.spares_majority
+    removes = kind.is_graceful or kind.operator_action or kind.replaces_nodes or kind.damages_disk
+    return removes or not is_failure
+
+
 def _parse_leases_and_reads(history: History) -> tuple[list[_Lease], list[_ReadOfLeasedKeys]]:
     """Return the leases, and the reads in the order of their invocation. Raises ValueError."""
     leases: dict[object, _Lease] = {}
@@ -161,7 +180,7 @@ def _parse_leases_and_reads(history: History) -> tuple[list[_Lease], list[_ReadO
                     if call.ended is None
                     else msgspec.convert(call.ended.value, _LeaseGrantFields).ttl
                 )
-                leases[begun.key] = _Lease(call, asked.keys, int(ttl * 1e9))
+                leases[begun.key] = _Lease(call, asked.keys, int(ttl * 1e9), asked.agent)
             elif begun.f in ("renew", "revoke"):
                 if (lease := leases.get(begun.key)) is None:
                     raise ValueError("its lease was not granted")

@@ -3,6 +3,9 @@
 Each lease ends in one of two ways: a client revokes it, or the renewals stop. Most leases are renewed through
 one node, as a real client's are, and the others through any node. The final reads wait for all to expire.
 
+If the promise's model is "agent-sessions", each node's agent also owns a lease that outlasts the run without
+a renewal. Only a wrong removal of the node can end it, however long the node is away.
+
 `checkers.leases` describes the operations.
 """
 
@@ -44,6 +47,8 @@ PINNED_SHARE = 0.75
 FINAL_SECONDS = 25.0
 """How long the final reads wait for the last key to expire."""
 FINAL_INTERVAL_SECONDS = 0.25
+AGENT_ROOT = f"{ROOT}agent-"
+AGENT_TTL_SECONDS = 86400
 
 
 class Leases(Workload):
@@ -59,7 +64,8 @@ class Leases(Workload):
     )
 
     def generator(self, test: Test) -> Source:
-        return LeaseGenerator(len(test.nodes), grant_at=gen.nanoseconds(test.time_limit))
+        agents = frozenset(range(len(test.nodes)) if _has_agent_leases(test) else ())
+        return LeaseGenerator(len(test.nodes), grant_at=gen.nanoseconds(test.time_limit), agents=agents)
 
     def long_fault_seconds(self, system: System, options: Options) -> float:
         return max(TTL_SECONDS) + 2.0  # an election, and then a whole TTL
@@ -93,6 +99,7 @@ class LeasesClient:
     def __init__(self, client: Any) -> None:
         self._kv: KV = client
         self._leases: clients.Leases = client
+        self._client = client
         self.close = client.close
 
     async def invoke(self, operation: Operation) -> Any:
@@ -105,7 +112,7 @@ class LeasesClient:
                     )
                 return sorted(found)
             case "grant":
-                return await self._grant_lease_with_keys(operation.value["ttl"], operation.value["keys"])
+                return await self._grant_lease_with_keys(**operation.value)
             case "renew":
                 await self._leases.renew_lease(operation.value)
             case "revoke":
@@ -114,14 +121,17 @@ class LeasesClient:
                 raise ValueError(f"no such operation on leases: {operation.f}")
         return operation.value
 
-    async def _grant_lease_with_keys(self, seconds: int, keys: Sequence[str]) -> dict[str, Any]:
-        lease, ttl = await self._leases.grant_lease(seconds)
+    async def _grant_lease_with_keys(
+        self, ttl: int, keys: Sequence[str], agent: bool = False
+    ) -> dict[str, Any]:
+        grant = self._client.grant_agent_lease if agent else self._leases.grant_lease
+        lease, granted_ttl = await grant(ttl)
         try:
             for key in keys:
                 await self._leases.put_leased(key, 1, lease)
         except Refused as error:
             raise Indeterminate(f"granted, but a key was not created: {error}") from error
-        return {"id": lease, "ttl": ttl}
+        return {"id": lease, "ttl": granted_ttl} | ({"agent": True} if agent else {})
 
 
 class HeldLease(msgspec.Struct, frozen=True):
@@ -146,6 +156,8 @@ class LeaseGenerator(msgspec.Struct, frozen=True):
     grants: int = 0
     grant_at: int | None = None
     """When the recovery's next grant is due. At a low rate, renewals would leave no room for one."""
+    agents: frozenset[int] = frozenset()
+    """The numbers of the nodes whose agents have yet to get their own lease."""
 
     def op(self, context: Context) -> Step:
         process, now, random = context.choose_free_process(), context.time, context.random
@@ -161,6 +173,9 @@ class LeaseGenerator(msgspec.Struct, frozen=True):
             if now < due.end_at:
                 held.append(replace(due, renew_at=now + gen.nanoseconds(RENEWAL_SECONDS)))
             operation = Operation("renew" if now < due.end_at else "revoke", due.id, due.name, process, now)
+        elif node in self.agents and not must_grant:
+            asked = {"ttl": AGENT_TTL_SECONDS, "keys": [f"{AGENT_ROOT}{grants}"], "agent": True}
+            operation, grants = Operation("grant", asked, grants, process, now), grants + 1
         elif must_grant or (len(held) < LEASES_MAX and random.random() < GRANT_SHARE):
             keys = [f"{ROOT}{grants}{letter}" for letter in "abc"[: random.randint(1, 3)]]
             asked = {"ttl": random.choice(TTL_SECONDS), "keys": keys}
@@ -173,11 +188,13 @@ class LeaseGenerator(msgspec.Struct, frozen=True):
         if event.type != "ok" or event.f != "grant":
             return self
         assert isinstance(event.key, int) and isinstance(event.process, int)
-        random = context.random
+        random, node = context.random, self._get_node_index(context, event.process)
+        if _is_agent_grant(event):
+            return replace(self, agents=self.agents - {node})
         lease = HeldLease(
             name=event.key,
             id=event.value["id"],
-            node=self._get_node_index(context, event.process) if random.random() < PINNED_SHARE else None,
+            node=node if random.random() < PINNED_SHARE else None,
             renew_at=event.time,
             end_at=event.time + gen.nanoseconds(random.choice(LIFETIME_SECONDS)),
             is_revoked_at_end=random.random() < 0.5,
@@ -189,7 +206,7 @@ class LeaseGenerator(msgspec.Struct, frozen=True):
 
 
 class ReadUntilEmptyGenerator(msgspec.Struct, frozen=True):
-    """A generator that repeats reads until one of them finds no keys."""
+    """A generator that repeats reads until one of them finds no keys but those of the agents' leases."""
 
     is_done: bool = False
 
@@ -200,11 +217,20 @@ class ReadUntilEmptyGenerator(msgspec.Struct, frozen=True):
         return PENDING if process is None else (Operation("read", None, None, process, context.time), self)
 
     def update(self, context: Context, event: Op) -> Generator:
-        return ReadUntilEmptyGenerator(is_done=True) if event.type == "ok" and not event.value else self
+        is_empty = event.type == "ok" and all(str(key).startswith(AGENT_ROOT) for key in event.value)
+        return ReadUntilEmptyGenerator(is_done=True) if is_empty else self
+
+
+def _has_agent_leases(test: Test) -> bool:
+    return test.promise is not None and test.promise.model == "agent-sessions"
+
+
+def _is_agent_grant(op: Op) -> bool:
+    return isinstance(op.value, dict) and "agent" in op.value
 
 
 def _list_accesses(op: Op) -> Iterator[Access]:
-    if op.f == "grant":
+    if op.f == "grant" and not _is_agent_grant(op):
         yield "w", ROOT, [f"{ROOT}{op.key}a"]
     elif op.f == "read":
         yield "r", ROOT, op.value

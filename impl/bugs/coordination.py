@@ -6,12 +6,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
+from typing import Any, cast
 
 import msgspec
 
-from splitbrain.impl.features import sessions
+from splitbrain.impl.features import catalog, sessions
 from splitbrain.impl.features.catalog.rows import GONE, VERSIONS
+from splitbrain.impl.features.feature import Duty, LeaderContext
 from splitbrain.impl.gossip import Member
 from splitbrain.impl.ports import Clock, Timer
 from splitbrain.impl.requests import RequestFailed
@@ -106,3 +107,42 @@ class ListsFailedNodesAsHealthy(Agent):
             msgspec.structs.replace(one, status="alive") if one.status == "failed" else one
             for one in super().list_members()
         ]
+
+
+class _AgentWithOtherCatalogSync(Agent):
+    async def _sync_catalog(self, leader: LeaderContext) -> None:
+        raise NotImplementedError
+
+    def _list_duties(self) -> tuple[Duty, ...]:
+        usual = catalog.sync_catalog_with_gossip
+        return tuple(self._sync_catalog if duty is usual else duty for duty in super()._list_duties())
+
+
+class EndsSessionsOfAbsentNode(_AgentWithOtherCatalogSync):
+    """Restarted servers deregister a node that is still away, which ends its sessions before their TTL."""
+
+    async def _sync_catalog(self, leader: LeaderContext) -> None:
+        await catalog.sync_catalog_with_gossip(leader, in_use_hooks=())
+
+
+class _FailedServersAsLeft:
+    def __init__(self, leader: LeaderContext) -> None:
+        self._leader = leader
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._leader, name)
+
+    def list_members(self) -> list[Member]:
+        return [
+            msgspec.structs.replace(one, status="left")
+            if one.status == "failed" and one.tags.get("role") == "consul"
+            else one
+            for one in self._leader.list_members()
+        ]
+
+
+class DeregistersFailedServer(_AgentWithOtherCatalogSync):
+    """A failed server is deregistered, which ends its sessions before their TTL (Consul's issue 6793)."""
+
+    async def _sync_catalog(self, leader: LeaderContext) -> None:
+        await catalog.sync_catalog_with_gossip(cast(LeaderContext, _FailedServersAsLeft(leader)))

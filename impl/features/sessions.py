@@ -10,6 +10,7 @@ Rules (Consul: agent/consul/state/session.go, agent/consul/session_ttl.go)
    leader tracks renewals; a new leader restarts the TTL of every session.
 2. A lock delay starts when the session ends, and restarts with a new leader. So it may be longer than
    configured, but never shorter. (Consul forgets it when the leader changes.)
+3. A node that gossip does not know stays in the catalog while it has sessions. (Consul removes it.)
 
 Source: also agent/session_endpoint.go.
 """
@@ -114,6 +115,7 @@ def _invalidate_sessions_of_node(store: Store, index: int, node: str) -> None:
 
 catalog.CHECK_FAILED_HOOKS.append(_invalidate_sessions_of_check)
 catalog.NODE_REMOVED_HOOKS.append(_invalidate_sessions_of_node)
+catalog.NODE_IN_USE_HOOKS.append(lambda store, node: bool(list_node_sessions(store, node)))
 
 
 class Create(Command[str], frozen=True, tag="create-session"):

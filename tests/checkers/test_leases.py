@@ -30,8 +30,8 @@ def clock_fault(at):
 def check(operations, grace=10):
     events = []
     for process, (at, takes, f, argument, outcome, result) in enumerate(operations):
-        key = None if f in ("read", "start-clock") else 0
-        who, begin = ("nemesis", "info") if f == "start-clock" else (process, "invoke")
+        key = None if f == "read" or f.startswith("start-") else 0
+        who, begin = ("nemesis", "info") if f.startswith("start-") else (process, "invoke")
         events += [(at, begin, who, f, key, argument), (at + takes, outcome, who, f, key, result)]
     events.sort(key=lambda event: event[0])
     ops = [Op(index, int(at * 1e9), *rest) for index, (at, *rest) in enumerate(events)]
@@ -103,3 +103,18 @@ def test_a_history_that_proves_nothing_is_unknown(operations, reason):
 
 def test_the_catalogue_takes_the_grace():
     assert (build_checker_by_name("leases"), build_checker_by_name("leases:15")) == (Leases(), Leases(15))
+
+
+@pytest.mark.parametrize(
+    ("fault", "is_agents", "valid"),
+    [
+        *((fault, True, "invalid") for fault in ("partition", "kill", "pause", "power")),
+        *((fault, True, "valid") for fault in ("terminate", "membership", "maintenance", "users-own")),
+        ("terminate", False, "invalid"),
+    ],
+)
+def test_only_a_fault_that_removes_nodes_may_end_the_lease_of_an_agent(fault, is_agents, valid):
+    granted = 0.0, 0.1, "grant", {"ttl": 600, "keys": ["a"], "agent": is_agents}, "ok", {"ttl": 600}
+    start = 1, 0.01, f"start-{fault}", None, "info", {"nodes": ["n1"]}
+    assert check([granted, read(0.2, "a"), start, read(5, "")]).valid == valid
+    assert check([granted, read(0.2, "a"), read(0.5, ""), start]).valid == "invalid"

@@ -169,6 +169,14 @@ TESTS = tuple(dict.fromkeys(claim.test for claim in CLAIMS))
 READDRESS = ClaimTest("cross-dc", "readdress:datacenter", _TWO, "2 datacenters; one gets new addresses")
 """The simulator lacks this fault, so every night has it on real processes, with the claims' runs."""
 
+LONG_ABSENCE = ClaimTest(
+    "leases",
+    "partition[name=away between=n1+n2/n3+n4 start=5 duration=150],kill:all[during=away start=15 duration=1]",
+    ("--nodes=4", "--servers=3", "--rate=3"),
+    "3 servers, 1 client; all restart while two are cut off",
+)
+"""The leader waits two minutes for a node that it does not know, so only the simulated order has this run."""
+
 SCALE_CLAIM = "Gossip scales from 100 to 10,000 agents, without heartbeats to the servers."
 """The one claim that is too large for a run. `SCALE_COMMAND` measures it."""
 SCALE_COMMAND = "python benchmarks/gossip_scale.py --agents=100,1000,10000 --output=gossip-scale.svg"

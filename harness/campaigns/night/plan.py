@@ -192,7 +192,9 @@ def read(path: Path | None, given: Sequence[str], seed: int) -> Plan:
         _check_combination_limit(runs)
         entries: dict[tuple[str, ...], EntryRecord] = {}
         if path is None:
-            entries.update((entry.key, entry) for entry in _build_claim_entries(given, seed))
+            entries.update(
+                (entry.key, entry) for entry in _build_claim_entries(given, seed, claims.READDRESS)
+            )
             for row in list_order_rows(given, seed):
                 entries.setdefault(row.key, row)
         for number, table in enumerate(runs, 1):
@@ -225,7 +227,7 @@ def list_order_rows(overrides: Sequence[str], seed: int) -> list[EntryRecord]:
     except (PlanError, WrongOption, UnknownName):  # the plan's tables report it
         return []
     cores = [_describe_entry(options, name, seed) for name in CORES if options.workload == "all"]
-    claimed = _build_claim_entries([*overrides, f"--world={SIMULATED_WORLD}"], seed)
+    claimed = _build_claim_entries([*overrides, f"--world={SIMULATED_WORLD}"], seed, claims.LONG_ABSENCE)
     try:
         return [
             make_row(entry, seeds)
@@ -243,14 +245,16 @@ def iter_order(rows: Sequence[EntryRecord]) -> Iterator[tuple[SweepPlan, int]]:
     return ((plans[number], seed) for number, seed in deal_seeds(rows))
 
 
-def _build_claim_entries(overrides: Sequence[str], seed: int) -> Iterator[EntryRecord]:
-    """Yield the claims' runs, but for those that the command line's options change or rule out.
+def _build_claim_entries(
+    overrides: Sequence[str], seed: int, extra: claims.ClaimTest
+) -> Iterator[EntryRecord]:
+    """Yield the claims' runs and `extra`, but for those that the command line's options change or rule out.
 
     The page reports those claims as not tested. An option that is wrong in itself fails the plan's tables.
     """
     from splitbrain import workloads
 
-    for test in (*claims.TESTS, claims.READDRESS):
+    for test in (*claims.TESTS, extra):
         with suppress(PlanError, WrongOption, UnknownName):
             options = _fill_in_world(parse_run_options([*test.arguments, *overrides], "test"))
             is_wanted = test.workload in workloads.parse_workload_names(options.workload or "all")

@@ -416,6 +416,11 @@ class ConsulKV:
             seconds, {"LockDelay": "0s", "Behavior": "delete"}
         ), seconds
 
+    async def grant_agent_lease(self, seconds: int) -> tuple[str, float]:
+        """Grant a lease that belongs to this client's agent, and depends on none of its checks."""
+        session = {"NodeChecks": [], "TTL": _format_duration(seconds), "Behavior": "delete"}
+        return await self._create_session(session), seconds
+
     async def put_leased(self, key: str, value: Any, lease: str) -> None:
         if not await self._put_json(f"/v1/kv/{quote(key)}?acquire={lease}", value):
             raise Refused("another session holds the key", code=ErrorCode.CONFLICT)

@@ -70,6 +70,14 @@ _TRANSACTIONS: Mapping[str, Promise] = {
     ),
 }
 
+_LEASES = "A session lasts for at least its TTL after each renewal. When it ends, its keys are deleted."
+AGENT_LEASES = Promise(
+    f"{_LEASES} Without node checks, it also outlasts a failure of its agent.",
+    source=MANUAL,
+    model="agent-sessions",
+)
+"""proconsul's own promise. Consul deregisters a failed agent in some cases, and so ends its sessions."""
+
 
 def build_proconsul_promises(
     options: Options, bounds: MembershipBounds | None, max_stale_seconds: float
@@ -140,9 +148,7 @@ def _build_common_promises(
 ) -> dict[str, Promise]:
     promised = _build_kv_workload_promises(options, max_stale_seconds)
     if options.reads == "consistent" and options.datacenters == 1:
-        promised["leases"] = Promise(
-            "A session lasts for at least its TTL after each renewal. When it ends, its keys are deleted."
-        )
+        promised["leases"] = Promise(_LEASES)
     if options.datacenters == 1:
         return promised | ({} if bounds is None else _build_gossip_promises(options, bounds))
     reads = promised["register"]

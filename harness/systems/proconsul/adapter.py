@@ -133,6 +133,8 @@ class Proconsul(System):
         if self._runs_proconsul(options) and not (options.agent or options.upgrade_to):
             # Consul, like earlier releases, answers a stale read while it still applies its log.
             promises = require_fresh_reads_of_lone_server(promises, options)
+        if "leases" in promises and type(self) is Proconsul and not options.adopted:
+            promises["leases"] = consul_promises.AGENT_LEASES
         return promises | {name: Promise(text, consul_promises.MANUAL) for name, text in own.items()}
 
     def _runs_proconsul(self, options: Options) -> bool:

@@ -33,7 +33,12 @@ from splitbrain.impl.features.catalog.changes import (
     remove_node,
     remove_service,
 )
-from splitbrain.impl.features.catalog.members import SERVERS, make_agent_node, sync_catalog_with_gossip
+from splitbrain.impl.features.catalog.members import (
+    NODE_IN_USE_HOOKS,
+    SERVERS,
+    make_agent_node,
+    sync_catalog_with_gossip,
+)
 from splitbrain.impl.features.catalog.queries import (
     FindAddressOwner,
     GetNodeWithServicesAndChecks,
@@ -89,6 +94,7 @@ __all__ = [
     "MEMBER_CHECK",
     "NODES",
     "NODE_IDS",
+    "NODE_IN_USE_HOOKS",
     "NODE_REMOVED_HOOKS",
     "PASSING",
     "SERVERS",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from splitbrain.impl.features.catalog.changes import Deregister, Register
@@ -42,11 +42,19 @@ BATCH_DELAY_NS = SECOND_NS // 20
 ABSENT_NS = 120 * SECOND_NS
 """How long a node stays in the catalog while gossip does not know its member, which may not have joined
 yet."""
+ABSENT_IN_USE_NS = 72 * 3600 * SECOND_NS
+"""The same for a node that is in use. It counts as failed, and gossip keeps a failed member so long."""
 RECONCILE_INTERVAL_NS = 60 * SECOND_NS
 """The interval between full reconciliations of all members."""
 
+NodeTest = Callable[[Store, str], bool]
+NODE_IN_USE_HOOKS: list[NodeTest] = []
+"""Hooks that return whether the removal of a node would end something that outlasts its failure."""
 
-async def sync_catalog_with_gossip(leader: LeaderContext) -> None:
+
+async def sync_catalog_with_gossip(
+    leader: LeaderContext, in_use_hooks: Sequence[NodeTest] = NODE_IN_USE_HOOKS
+) -> None:
     """Keep the catalog's nodes and `serfHealth` checks in line with the gossip pool."""
     known: dict[str, Member] = {}
     """The state of each member when the catalog was last found to match it."""
@@ -72,7 +80,15 @@ async def sync_catalog_with_gossip(leader: LeaderContext) -> None:
             if number % BATCH_SIZE == 0:
                 await asyncio.sleep(0)  # yield to the event loop
         gone = [name for name in known if name not in members]
-        gone += [name for name, since_ns in absent_since_ns.items() if now_ns - since_ns >= ABSENT_NS]
+        for name, since_ns in absent_since_ns.items():
+            if name in members or now_ns - since_ns < ABSENT_NS:
+                continue
+            # A restarted server's gossip lacks the failed members, so an absence is no proof of a leave.
+            is_in_use = any(hook(leader.store, name) for hook in in_use_hooks)
+            if not is_in_use or now_ns - since_ns >= ABSENT_IN_USE_NS:
+                gone.append(name)
+            elif change := _make_failure_command(leader.store, name):
+                wanted[name] = change
         for name in gone:
             known.pop(name, None)
             absent_since_ns.pop(name, None)
@@ -82,7 +98,10 @@ async def sync_catalog_with_gossip(leader: LeaderContext) -> None:
         for name, failure in zip(wanted, failures, strict=True):
             if isinstance(failure, str) and failure:
                 log.warning("member %s is not registered: %s", name, failure)
-                known[name] = members[name]  # skip it until it changes, or until the next full pass
+                # Skip it until it changes, or until the next full pass.
+                if name in members:
+                    known[name] = members[name]
+                absent_since_ns.pop(name, None)
         # A change may need a follow-up, which the next pass makes.
         await leader.wait_for_member_change(BATCH_DELAY_NS if wanted else RECONCILE_INTERVAL_NS)
         await leader.clock.sleep(BATCH_DELAY_NS)
@@ -113,19 +132,25 @@ def make_catalog_sync_command(store: Store, member: Member) -> Command[Any] | No
     if member.status == "left":
         return None if node is None else Deregister(member.name, only_id=node.id)
     if member.status == "failed":
-        if node is None:
-            return None
-        failed = Check(member.name, MEMBER_CHECK, MEMBER_CHECK_NAME, CRITICAL, "", FAILED_OUTPUT)
-        change = Register(node, checks=(failed,), skip_node_update=True)
-    elif node is not None and node.id and node.id != member.tags.get("id"):
+        return _make_failure_command(store, member.name)
+    if node is not None and node.id and node.id != member.tags.get("id"):
         # A new node id means a wiped disk: a different node has taken the name.
         return Deregister(member.name, only_id=node.id)
-    elif node is not None and not node.id and (former := store[NODE_IDS].get(member.tags.get("id", ""))):
+    if node is not None and not node.id and (former := store[NODE_IDS].get(member.tags.get("id", ""))):
         # A client has registered the new name of a renamed agent. Once that row is healthy, the catalog
         # refuses the rename, but it accepts an id that is not in use.
         return Deregister(former.name, only_id=member.tags["id"])
-    else:
-        change = _make_member_registration(node, member)
+    change = _make_member_registration(node, member)
+    return None if _is_already_in_catalog(store, change) else change
+
+
+def _make_failure_command(store: Store, name: str) -> Register | None:
+    """Return the command that makes a node's `serfHealth` critical, or None if there is nothing to change."""
+    node = store[NODES].get(name.lower())
+    if node is None:
+        return None
+    failed = Check(node.name, MEMBER_CHECK, MEMBER_CHECK_NAME, CRITICAL, "", FAILED_OUTPUT)
+    change = Register(node, checks=(failed,), skip_node_update=True)
     return None if _is_already_in_catalog(store, change) else change
 
 

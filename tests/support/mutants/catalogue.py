@@ -154,6 +154,7 @@ MUTANTS: tuple[Mutant, ...] = (
     Mutant(53, "IgnoresLockDelay", "leader", "partition,kill", ("invalid: locks",), seeds=100),
     Mutant(56, "KeepsLocksOfDestroyedSession", "leader", "kill", ("invalid: locks",)),
     Mutant(0, "EndsSessionsByTheWallClock", "leader", "clock", ("invalid: locks",), SMALL),
+    Mutant(0, "DeregistersFailedServer", "leases", "partition", ("invalid: leases",), SMALL, seeds=10),
     Mutant(59, "LowersIndexOnLastDeregistration", "services", "none", ("invalid: indexes",)),
     Mutant(0, "NeverRetriesCatalogSync", "services", "partition", ("invalid: discovery",), LONG),
     Mutant(0, "ListsFailedNodesAsHealthy", "services", "kill", ("invalid: discovery",), LONG),

@@ -91,7 +91,7 @@ def run_night(entries, pool):
 def test_the_gate_has_the_cores_each_claim_and_every_workload_once(rows):
     assert [number for number, _ in islice(deal_seeds(rows), len(rows))] == [*range(len(rows))]
     assert len(rows) <= GATE_RUNS
-    assert all(any(map(test.is_run_by, rows)) for test in claims.TESTS)
+    assert all(any(map(test.is_run_by, rows)) for test in (*claims.TESTS, claims.LONG_ABSENCE))
     swept = {row.workload for row in rows if row.seeds > 1}
     assert swept >= {*CORES, "register", "model", "events", "cross-dc", "tokens"} and "kafka" not in swept
 
