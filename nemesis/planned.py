@@ -113,13 +113,20 @@ def _map_services_to_nodes(timing: FaultTiming) -> dict[str, tuple[str, ...]]:
 
 
 def _replace_services_with_nodes(fault: PlannedFault, timing: FaultTiming) -> PlannedFault:
-    """Make a fault that names a service hit all its replicas together, which no plain option can."""
+    """Make a fault that names a service, or a list such as `n1+n2`, hit all those nodes together."""
     services = _map_services_to_nodes(timing)
 
-    def expand(words: Sequence[str]) -> tuple[str, ...]:
-        return tuple(node for word in words for node in services.get(word, (word,)))
+    def is_victim(word: str) -> bool:
+        return word in services or word in timing.nodes or is_role_or_position(word)
 
-    names, kind = {*services, *expand([*services])}, get_fault_kind(fault.kind)
+    lists = {word: word.split("+") for word in fault.words if "+" in word}
+    lists = {word: members for word, members in lists.items() if any(map(is_victim, members))}
+
+    def expand(words: Sequence[str]) -> tuple[str, ...]:
+        members = (member for word in words for member in lists.get(word, (word,)))
+        return tuple(node for member in members for node in services.get(member, (member,)))
+
+    names, kind = {*services, *expand([*services]), *lists}, get_fault_kind(fault.kind)
     if isinstance(fault, FaultOption) and (names.isdisjoint(fault.words) or kind.has_adapter_variants):
         return fault
     links = fault.links
@@ -366,7 +373,10 @@ def _iter_mistakes(
     if fault.links and (
         both := {*fault.links.senders} & {*fault.links.receivers} & {*timing.nodes, "leader"}
     ):
-        yield key, f"{min(both)} is at both ends of the link; remove it from one"
+        yield (
+            key,
+            f"{min(both)} is at both ends of the link; remove it from one, or from both to spare it",
+        )
     if CONSTANT in fault.variants and (fault.duration or fault.every or fault.times or fault.trigger.during):
         yield "variant", f"{CONSTANT} lasts until the time limit; remove the fault's timing, or this variant"
     if fault.trigger.after and _is_sequence(fault):

@@ -140,7 +140,10 @@ class ScriptedCluster:
         for side in sides:
             self._check_nodes(side)
         if len(sides) < 2 or len(set().union(*sides)) != sum(map(len, sides)):
-            raise ValueError(f"a partition needs two or more groups without a common node, not {sides}")
+            raise ValueError(
+                f"a partition needs two or more groups without a common node, not {sides}; "
+                "a node in no group keeps all its links"
+            )
         cut = {(one, other) for near, far in permutations(sides, 2) for one in near for other in far}
         return self._add_link_fault(self._cuts, cut, self._apply_cuts)
 
