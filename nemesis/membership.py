@@ -117,8 +117,10 @@ class MembershipNemesis:
         if why:
             done, note = "restart", {"note": f"{why}: {ONLY_RESTARTED}"}
             note |= {SUBSTITUTE: done} if change in self._named else {}
-        if not await self._apply_membership_change(environment, system, done, nodes):
-            note = {"note": f"{nodes[0]} was not made the leader", "done": []}
+        if done != "hand-over" or len(nodes) != 1:
+            await self._apply_membership_change(environment, system, done, nodes)
+        elif failure := await _hand_over(environment, system, nodes[0]):
+            note = {"note": failure, "done": []}
         return {"target": target_name, "change": change, "nodes": nodes, "waited": waited, **note}
 
     def _choose_nodes(self, environment: Environment, nodes: list[str], change: str) -> list[str]:
@@ -149,23 +151,10 @@ class MembershipNemesis:
 
     async def _apply_membership_change(
         self, environment: Environment, system: Any, change: str, nodes: Sequence[str]
-    ) -> bool:
-        """Apply the membership change named `change`, such as "replace", to the nodes.
-
-        Return whether it took place. Only a leadership transfer ("hand-over") reports a failure by returning
-        False. Any other change raises an exception if it fails.
-        """
+    ) -> None:
+        """Apply the membership change named `change`, such as "replace", to the nodes. Raises if it fails."""
         cluster = environment.cluster
         match change, nodes:
-            case "hand-over", [node]:
-                try:
-                    return bool(
-                        await system.try_leadership_transfer(
-                            cluster, environment.options.restrict_to_datacenter_of(node), node
-                        )
-                    )
-                except (Refused, Indeterminate, OSError):  # there may be no leader
-                    return False
             case "replace" | "replace-minority", _:
                 for node in nodes:
                     await cluster.kill(node)
@@ -201,7 +190,6 @@ class MembershipNemesis:
                 for node in nodes:
                     await self._stop_node(environment, node)
                     await self._start_node(environment, node)
-        return True
 
     async def _hand_back(self, environment: Environment, node: str) -> None:
         """Try to make the leaving `node` the leader again, so that it has to commit its own removal."""
@@ -209,7 +197,7 @@ class MembershipNemesis:
             await asyncio.sleep(_HAND_BACK_SECONDS)
             if not environment.cluster.is_process_running(node):
                 return
-            if await self._apply_membership_change(environment, environment.system, "hand-over", [node]):
+            if await _hand_over(environment, environment.system, node) is None:
                 return
 
     async def _stop_node(self, environment: Environment, node: str) -> None:
@@ -256,6 +244,16 @@ def _convert_errors_to_injection_error(what: str) -> Iterator[None]:
         yield
     except (Refused, Indeterminate, OSError) as error:
         raise InjectionError(f"{what}: {str(error) or 'no answer in time'}") from error
+
+
+async def _hand_over(environment: Environment, system: Any, node: str) -> str | None:
+    """Try to make a node the leader. Return None on success, and otherwise what went wrong."""
+    failure = f"{node} was not made the leader"
+    options = environment.options.restrict_to_datacenter_of(node)
+    try:
+        return None if await system.try_leadership_transfer(environment.cluster, options, node) else failure
+    except (Refused, Indeterminate, OSError) as error:  # there may be no leader
+        return f"{failure} ({str(error) or type(error).__name__})"
 
 
 def can_transfer_leadership(system: object) -> bool:

@@ -67,8 +67,8 @@ def _remove_peer(arguments: Arguments) -> None:
 def _transfer_leader(arguments: Arguments) -> None:
     arguments.require_positional_arguments(0)
     if not Client(arguments).request_json(
-        "PUT", "/v1/operator/raft/transfer-leader", id=arguments["id"] or None
-    )["Success"]:
+        "POST", "/v1/operator/raft/transfer-leader", id=arguments["id"] or None
+    )["Success"]:  # an agent of 0.7.0 reports a failure with the status 200
         raise CommandFailed("no server took over, so the leader is unchanged")
     print_line("Success")
 

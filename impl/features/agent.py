@@ -53,12 +53,12 @@ async def _get_agent_info(exchange: HttpExchange) -> Response:
 
 
 async def _list_members(exchange: HttpExchange) -> Response:
-    """List the members of the LAN pool, or with `?wan` those of the WAN pool."""
+    """List the members of the LAN pool, or with `?wan=1` those of the WAN pool."""
     agent, authority = exchange.agent, await exchange.resolve_token()
     if exchange.parameters.get("segment", "") not in ("", "_all"):
         raise HttpError(400, "?segment: there are no network segments; omit it, or give _all")
     members = agent.list_members()
-    if "wan" in exchange.parameters:  # only servers are in the WAN pool
+    if exchange.parameters.get("wan"):  # only servers are in the WAN pool
         members = agent.wan.list_members() if agent.wan else []
     seen = [member for member in members if authority.is_allowed(Access.READ, "node", member.name)]
     return exchange.respond_with_json(
@@ -80,7 +80,7 @@ async def _get_version(exchange: HttpExchange) -> Response:
 
 async def _join_cluster(exchange: HttpExchange) -> Response:
     """Make this agent join a cluster by contacting the agent whose address is in the URL path."""
-    await exchange.agent.join([decode_url_path(exchange.path)], wan="wan" in exchange.parameters)
+    await exchange.agent.join([decode_url_path(exchange.path)], wan=bool(exchange.parameters.get("wan")))
     return Response(200)
 
 

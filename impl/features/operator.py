@@ -274,9 +274,9 @@ async def _remove_peer(exchange: HttpExchange) -> Response:
 
 async def _transfer_leader(exchange: HttpExchange) -> Response:
     peer = exchange.parameters.get("id") or None
-    return exchange.respond_with_json(
-        {"Success": (await exchange.send_request(TransferLeader(peer), non_blocking=True)).result}
-    )
+    if not (await exchange.send_request(TransferLeader(peer), non_blocking=True)).result:
+        raise RequestFailed("no server took over, so the leader is unchanged")
+    return exchange.respond_with_json({"Success": True})
 
 
 FEATURE = Feature(
@@ -286,6 +286,6 @@ FEATURE = Feature(
         "/v1/operator/autopilot/state": Route(("GET",), _get_autopilot_state),
         "/v1/operator/raft/configuration": Route(("GET",), _get_raft_configuration),
         "/v1/operator/raft/peer": Route(("DELETE",), _remove_peer),
-        "/v1/operator/raft/transfer-leader": Route(("POST", "PUT"), _transfer_leader),
+        "/v1/operator/raft/transfer-leader": Route(("POST",), _transfer_leader),
     },
 )

@@ -244,6 +244,32 @@ def _parse_duration_ns(given: Duration) -> int:
         raise HttpError(400, f"Request decode failed: invalid duration: {error}") from None
 
 
+_MESH_TABLES = {
+    "connect": "native sidecar_service",
+    "proxy": "destination_service_name destination_service_id local_service_address local_service_port "
+    "local_service_socket_path mode transparent_proxy config upstreams mesh_gateway expose",
+    "upstreams": "destination_type destination_namespace destination_partition destination_peer "
+    "destination_name datacenter local_bind_address local_bind_port local_bind_socket_path "
+    "local_bind_socket_mode config mesh_gateway",
+    "mesh_gateway": "mode",
+    "transparent_proxy": "outbound_listener_port dialed_directly",
+    "expose": "checks port paths",
+    "paths": "listener_port path protocol local_path_port",
+}
+"""The keys of a service's nested tables in a file (Consul: agent/config/config.go). They are only stored."""
+
+
+def _check_mesh_table(table: str, given: Any) -> None:
+    """Raise ValueError for an unknown key in the table, or in a list of such tables."""
+    known = {key.replace("_", ""): key for key in _MESH_TABLES[table].split()}
+    for entry in given if isinstance(given, list) else [given]:
+        for name, value in entry.items() if isinstance(entry, dict) else ():
+            if (key := known.get(name.lower().replace("_", ""))) is None:
+                raise ValueError(f"{table}: unknown key {name!r}; there are {', '.join(known.values())}")
+            if key in _MESH_TABLES:
+                _check_mesh_table(key, value)
+
+
 def add_service_and_check_definitions(
     config: AgentConfig, services: Sequence[Any], checks: Sequence[Any]
 ) -> AgentConfig:
@@ -258,6 +284,8 @@ def add_service_and_check_definitions(
     for number, given in enumerate(services, 1):
         with _prefix_definition_errors("services", number, given):
             one = body.convert_to_struct(given, ServiceDefinition)
+            _check_mesh_table("connect", one.connect)
+            _check_mesh_table("proxy", one.proxy)
             service = one.to_service(config.node_name)
             made[service.id] = service
             own = one.to_check_specs(scripts=scripts)

@@ -184,6 +184,12 @@ def test_a_wrong_flag_is_named(arguments: list[str], text: str) -> None:
         ('{"log_level": "loud"}', "log_level: 'loud' is none of"),
         ('{"services": [{"name": "a"}, {"port": 7}]}', "services, number 2: Missing service name"),
         ('{"service": {"name": "a", "prot": 7}}', 'services: a: json: unknown field "prot"'),
+        ('{"service": {"name": "a", "connect": {"proxy": {}}}}', "a: connect: unknown key 'proxy'"),
+        ('{"service": {"name": "a", "connect": {"sidecar_servce": {}}}}', "unknown key 'sidecar_servce'"),
+        (
+            '{"service": {"name": "a", "proxy": {"upstreams": [{"prot": 1}]}}}',
+            "upstreams: unknown key 'prot'",
+        ),
         ('{"check": {"name": "c", "service_id": "x"}}', 'checks: c: ServiceID "x" is defined nowhere'),
         ('{"gossip_lan": {"gossip_nodes": 0}}', "gossip_lan.gossip_nodes: 0 is less than 1"),
         ('{"datacenter": "East Coast"}', "datacenter: 'east coast' can have letters, digits,"),
@@ -198,6 +204,15 @@ def test_a_broken_configuration_names_the_line_or_the_key(tmp_path: Path, conten
     with pytest.raises(BrokenConfig) as caught:
         load_agent_config(["-dev", f"-config-file={file}"], {})
     assert text in str(caught.value)
+
+
+def test_a_service_keeps_the_nested_tables_that_consul_knows(tmp_path: Path) -> None:
+    (tmp_path / "c.hcl").write_text(
+        'service { name = "a"\n connect { native = true }\n'
+        'proxy { config { any = 1 }\n upstreams = [{ DestinationName = "b" }] } }'
+    )
+    config, _ = load_agent_config(["-dev", f"-config-file={tmp_path / 'c.hcl'}"], {})
+    assert [service.connect for service in config.services] == [{"native": True}]
 
 
 def test_hcl_says_the_same_as_json(tmp_path: Path) -> None:

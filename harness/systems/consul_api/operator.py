@@ -201,7 +201,11 @@ async def _transfer_leadership(call: _Call, count: int) -> None:
     # Consul does not report `Alive`, and its older releases lack `LastIndex` too.
     slowest = min(followers, key=lambda one: (one.get("Alive", True), one.get("LastIndex", 0)))
     target = slowest if count % 3 else followers[count // 3 % len(followers)]
-    await call("PUT", f"/v1/operator/raft/transfer-leader?id={target['ID']}")
+    try:
+        await call("POST", f"/v1/operator/raft/transfer-leader?id={target['ID']}")
+    except Indeterminate as error:
+        if error.status != 500:  # the response if the server has not taken over
+            raise
 
 
 async def _join_member(call: _Call, count: int) -> None:

@@ -484,7 +484,7 @@ class Proconsul(System):
         )
         peers = {peer["Node"]: peer["ID"] for peer in msgspec.json.decode(answer.body)["Servers"]}
         path = f"/v1/operator/raft/transfer-leader?id={peers.get(self._get_current_node_name(node), node)}"
-        answer = await self._request_from_any_server(cluster, options, "PUT", path)
+        answer = await self._request_from_any_server(cluster, options, "POST", path)
         return bool(msgspec.json.decode(answer.body)["Success"])
 
     async def _request_from_any_server(

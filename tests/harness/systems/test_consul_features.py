@@ -130,12 +130,12 @@ def test_a_transfer_needs_only_the_fields_that_consul_reports(monkeypatch):
     paths = []
 
     async def call_consul(cluster, options, node, method, path):
-        paths.append(path)
+        paths.append(f"{method} {path}")
         return SimpleNamespace(body=json.dumps({"Servers": servers}))
 
     monkeypatch.setattr("splitbrain.harness.systems.consul_api.operator.call_agent", call_consul)
     asyncio.run(Proconsul().perform_maintenance_operation(None, OPTIONS, "n1", "transfer-leader"))
-    assert paths[-1] == "/v1/operator/raft/transfer-leader?id=b"
+    assert paths[-1] == "POST /v1/operator/raft/transfer-leader?id=b"
 
 
 def test_a_server_catches_up_with_tiny_sizes(tmp_path):

@@ -138,7 +138,6 @@ ROWS = {
     "GET /v1/operator/raft/configuration": READ_AT_ONCE.move("consistent", "unused"),
     "DELETE /v1/operator/raft/peer": WRITE.add(applied="id address"),
     "POST /v1/operator/raft/transfer-leader": AGENT.add(applied="id", refused=PARTITION),
-    "PUT /v1/operator/raft/transfer-leader": AGENT.add(applied="id", refused=PARTITION),  # not in Consul
     "GET /v1/operator/autopilot/configuration": READ_AT_ONCE,
     "PUT /v1/operator/autopilot/configuration": WRITE.add(applied="cas"),
     "GET /v1/operator/autopilot/health": ASK_LEADER.move("consistent", "unused"),
