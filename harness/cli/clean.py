@@ -27,25 +27,26 @@ def add_clean_command(commands: argparse._SubParsersAction[Any]) -> None:
     clean = commands.add_parser(
         "clean",
         help="delete old runs from a store",
-        description="Delete all finished runs from a store, or all but the newest. Files that splitbrain did "
-        "not make stay. With --machines, remove what killed runs have left on machines instead.",
+        description="Delete finished runs from a store, passes before failures. The latest night's failures "
+        "stay, and so do files that splitbrain did not make. "
+        "With --machines, remove what killed runs have left on machines instead.",
     )
     clean.add_argument(
         "--keep",
         type=int,
         metavar="N",
-        help="keep the newest N runs of each test (default: 0, or all that fit into --max-size)",
+        help="keep N runs of each test (default: 0, or all that fit into --max-size)",
     )
     clean.add_argument(
         "--max-size",
         type=_parse_size,
         metavar="SIZE",
-        help="delete the oldest runs and nights until the store takes at most SIZE, such as 500MB or 2GB",
+        help="delete runs and nights until the store takes at most SIZE, such as 500MB or 2GB",
     )
     clean.add_argument(
         "--all",
         action="store_true",
-        help="also delete the nights, the index with its history, and what hunts have learned",
+        help="delete every run, the nights, the index, and what hunts have learned",
     )
     clean.add_argument(
         "--machines",
@@ -92,9 +93,9 @@ def _run_clean(options: argparse.Namespace) -> int:
 def _clean_store(options: argparse.Namespace) -> int:
     from splitbrain.harness.campaigns.index.cleaning import StoreCleaner
 
-    cleaner = StoreCleaner(options.store, print_line)
+    cleaner = StoreCleaner(options.store, print_line, spares_evidence=not options.all)
     if options.keep is not None or options.max_size is None:
-        cleaner.keep_newest_runs(options.keep or 0)
+        cleaner.keep_runs(options.keep or 0)
     if options.all:
         cleaner.delete_history()
     while True:  # the rewritten pages may be larger than before
@@ -102,12 +103,14 @@ def _clean_store(options: argparse.Namespace) -> int:
         _drop_links_to_deleted_runs(options.store)
         if options.max_size is None or not cleaner.limit_size(options.max_size):
             break
+    for run in sorted(cleaner.spared):
+        print_line(f"kept {run}, which the latest night cites; --all deletes it")
     for error in cleaner.errors:
         print_error(f"splitbrain clean: {error}; run the command as the owner of these files")
     if options.max_size is not None and (size := cleaner.measure_size()) > options.max_size:
         print_error(
             f"splitbrain clean: {options.store} still takes {size / 1e3:,.0f} kB, because --max-size leaves "
-            "the index, the last night and all that is in use"
+            "the index, the last night with its failures, and all that is in use"
         )
     return BROKEN_INPUT if cleaner.errors else 0
 

@@ -10,6 +10,9 @@ Rules
 1. Nothing in use is deleted: a run or a scratch directory that is locked, or the runs of a running night.
 2. The history, which is the nights' directories and runs.jsonl, outlives the runs. Under a bound on the size,
    it loses its oldest nights only while it takes more than half of the bound, or when no run is left.
+3. The evidence of the latest night, and of the latest planned one, goes only with the history: the runs that
+   have not passed, the other runs of their entries, such as controls, and the runs that show a finding.
+4. Of the other runs, passes go first and failures last. Within each group, the oldest goes first.
 """
 
 from __future__ import annotations
@@ -23,8 +26,10 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.harness.campaigns.index import digests
-from splitbrain.harness.store import LOCK, StoreError, file_locks, marking, night, ownership
+from splitbrain.harness.campaigns.index import digests, nights
+from splitbrain.harness.campaigns.index.remarks import FINDING
+from splitbrain.harness.campaigns.index.view import build_night_view
+from splitbrain.harness.store import FAILED, KEPT, LOCK, StoreError, file_locks, marking, night, ownership
 from splitbrain.harness.store.unfinished import list_scratch_files
 
 _SETTLE_SECONDS = 10.0
@@ -34,29 +39,39 @@ _SETTLE_SECONDS = 10.0
 class StoreCleaner:
     """Deletes parts of one store, and calls `report` with a line for each."""
 
-    def __init__(self, root: Path, report: Callable[[str], None]) -> None:
+    def __init__(self, root: Path, report: Callable[[str], None], *, spares_evidence: bool = True) -> None:
+        """Raises StoreError."""
         self._root = root
         self._report = report
         self._undeletable: set[Path] = set()
+        snapshot = nights.read_store(root) if spares_evidence else None
+        self._outcomes = {
+            root / run.run: run.outcome for one in (snapshot.nights if snapshot else ()) for run in one.runs
+        }
+        self._evidence = {root / run for run in _list_evidence(snapshot)} if snapshot else set()
+        self.spared: set[Path] = set()
+        """The runs that only rule 3 has kept."""
         self.errors: list[str] = []
         """What could not be deleted, and why."""
 
-    def keep_newest_runs(self, count: int) -> None:
-        """Delete all runs but the newest `count` of each test."""
+    def keep_runs(self, count: int) -> None:
+        """Delete all runs but `count` of each test."""
         seen: Counter[tuple[bool, str]] = Counter()
         for run in reversed(self._list_idle_runs()):
             is_proof = run.parents[1] != self._root
             test = is_proof, run.parent.name
             seen[test] += 1
-            if seen[test] > count:
+            if seen[test] > count and run in self._evidence:
+                self.spared.add(run)
+            elif seen[test] > count:
                 self._delete(run, ownership.list_run_files(run))
 
     def limit_size(self, bytes_max: int) -> bool:
-        """Delete the oldest runs and nights until the store fits (rule 2). Return whether there were any."""
+        """Delete runs and nights until the store fits (rule 2). Return whether there were any."""
         excess = self.measure_size() - bytes_max
         if excess <= 0:
             return False
-        runs = self._list_idle_runs()
+        runs = [run for run in self._list_idle_runs() if run not in self._evidence]
         summaries: defaultdict[str, list[digests.RunSummary]] = defaultdict(list)
         for summary in digests.read(self._root).values():
             summaries[summary.night].append(summary)
@@ -134,11 +149,16 @@ class StoreCleaner:
         return [*(root for root in inner if not file_locks.is_held(root / LOCK)), self._root]
 
     def _list_idle_runs(self) -> list[Path]:
-        """Return the runs that may be deleted (rule 1), the oldest first."""
+        """Return the runs that may be deleted (rule 1), in the order of rule 4."""
         running = [path for path in ownership.list_nights(self._root) if night.is_running(path)]
         needed = {self._root / run for record in _read_records(running) for run in record.list_runs()}
         runs = {run for root in self._list_idle_stores() for run in ownership.iter_runs(root)}
-        return sorted(filter(_is_idle, runs - needed - self._undeletable), key=_rank_by_age)
+        return sorted(filter(_is_idle, runs - needed - self._undeletable), key=self._rank)
+
+    def _rank(self, run: Path) -> tuple[bool, bool, bool, str, int, Path]:
+        outcome = self._outcomes.get(run)
+        stamp, _, number = run.name.partition("-")
+        return run in self._evidence, outcome in FAILED, outcome not in KEPT, stamp, int(number or 1), run
 
     def _list_night_files(self, name: str) -> list[Path]:
         directory = self._root / night.FOLDER / name
@@ -183,8 +203,22 @@ class StoreCleaner:
         return True
 
 
-def _read_records(nights: Iterable[Path]) -> Iterator[night.NightRecord]:
-    for directory in nights:
+def _list_evidence(snapshot: nights.StoreSnapshot) -> Iterator[str]:
+    """Yield the runs of rule 3. A single run after a night, such as a replay, is a night of its own."""
+    planned = night.list_nights(snapshot.root)[:1]
+    for name in {one.name for one in (*snapshot.nights[-1:], *planned)}:
+        view = build_night_view(snapshot, name)
+        yield from (run.run for run in view.runs if run.outcome not in KEPT)
+        yield from (remark.run for remark in view.remarks if remark.label == FINDING)
+        yield from (finding.run for finding in view.log_findings)
+        yield from (finding.run.rpartition("/")[0] for finding in view.portability_findings)
+        for entry in (entry for record in view.records for entry in record.entries):
+            if any(run.outcome in FAILED or run.missing for run in entry.runs):
+                yield from (run.folder for run in entry.runs if run.folder)
+
+
+def _read_records(directories: Iterable[Path]) -> Iterator[night.NightRecord]:
+    for directory in directories:
         with suppress(StoreError, FileNotFoundError):
             yield from [night.read(directory), *night.read_hunts(directory)]
 
@@ -209,11 +243,6 @@ def _is_abandoned(path: Path) -> bool:
         return time.time() - path.lstat().st_mtime > _SETTLE_SECONDS
     except FileNotFoundError:
         return False
-
-
-def _rank_by_age(run: Path) -> tuple[str, int, Path]:
-    stamp, _, number = run.name.partition("-")
-    return stamp, int(number or 1), run
 
 
 def _measure(paths: Iterable[Path]) -> int:

@@ -4,9 +4,11 @@ import json
 import os
 import shutil
 from contextlib import closing
+from datetime import timedelta
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from splitbrain.harness import store
 from splitbrain.harness.campaigns import index
@@ -130,12 +132,38 @@ def test_all_nodes_in_the_runs_of_releases_are_recognised():
     assert [one for one in directories if one not in ownership.list_run_files(one.parents[1])] == []
 
 
-def test_each_test_of_a_hunt_keeps_its_newest_run(tmp_path):
+def test_each_test_of_an_earlier_hunt_keeps_its_newest_run(tmp_path):
     root = shutil.copytree(HUNT, tmp_path / "store")
     newest = {run.parent: run for run in sorted(store.list_runs(root))}
     assert len(newest) > 1
+    later = shutil.copytree(night.list_nights(root)[0], root / "nights/20280101T000000")
+    store.write(later / "night.json", replace(night.read(later), entries=[]))
     clean(root, "--keep=1")
     assert set(store.list_runs(root)) == set(newest.values())
+
+
+@pytest.mark.parametrize("words", ["", "--keep=1", "--max-size=1kB"])
+def test_the_failures_of_the_latest_night_stay_even_after_a_later_run(words, tmp_path):
+    root = shutil.copytree(HUNT, tmp_path / "store")
+    failed = {run for run in store.list_runs(root) if store.read_results(run).outcome in store.FAILED}
+    passed = shutil.copytree(RUN, root / "set-none/20280101T000000")
+    clean(root, *words.split())
+    assert len(failed) > 1
+    assert failed <= set(store.list_runs(root))
+    assert passed.exists() == (words == "--keep=1")
+    clean(root, "--all")
+    assert not store.list_runs(root)
+
+
+@pytest.mark.parametrize("words", ["--keep=2", "--max-size=2.8MB"])
+def test_passes_go_before_older_failures(words, nights):
+    runs = []
+    for wrong in ("loses writes", "loses writes", "loses writes", "", ""):
+        runs.append(run := nights.run(("set", "none", wrong), "1.0"))
+        (run / "history.jsonl").write_bytes(bytes(1_000_000))
+        nights.begins += timedelta(days=1)
+    clean(nights.root, words)
+    assert store.list_runs(nights.root) == [runs[2], runs[1]]
 
 
 def test_a_bound_deletes_the_oldest_runs_and_then_the_oldest_nights(tmp_path, capsys):
