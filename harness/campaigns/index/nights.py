@@ -3,8 +3,9 @@
 Rules
 -----
 1. Each `splitbrain night` or `splitbrain hunt` is one night, whose records name its runs.
-2. Any other run joins the last night, unless that one was planned or noon has passed since it began. Such
-   nights last from noon to noon, so that midnight does not split them.
+2. Any other run joins a planned night that it overlaps in time. Otherwise it joins the runs without a plan
+   around it. Their night lasts from noon to noon, so that midnight does not split it, and goes on past noon
+   until the runs pause. The order in which runs end does not matter.
 3. A night is named after its start time, and has the directory store/nights/<timestamp>/.
 4. A run without a verdict is listed with its state: in progress, ended early or damaged.
 """
@@ -14,10 +15,12 @@ from __future__ import annotations
 import os
 import re
 from bisect import bisect_right
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
+from functools import cache, partial
+from itertools import chain
 from pathlib import Path
 from typing import Literal
 
@@ -27,6 +30,7 @@ from splitbrain.harness import store
 from splitbrain.harness.campaigns.index import digests
 from splitbrain.harness.campaigns.index.digests import RunSummary, RunSummaryFile
 from splitbrain.harness.records.standings import Standing
+from splitbrain.harness.records.world_traits import get_built_in_traits
 from splitbrain.harness.store import NewerFormat, StoreError, TestRecord, file_locks, ownership, paths
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store.night import FOLDER as FOLDER
@@ -44,6 +48,13 @@ _RECORDS_READ = 3
 _CLOCKS_APART = timedelta(hours=26)
 """How much earlier than its night's name a run's name can be. Names use local time, which differs between
 machines and goes back when summer time ends."""
+
+_PAUSE = timedelta(minutes=15)
+"""The longest time between two runs that are taken for parts of one command."""
+_NIGHT_MAX = timedelta(days=2)
+"""When a night without a plan ends even if its runs never pause."""
+_SECOND = timedelta(seconds=1)
+"""The resolution of the names of runs and nights."""
 
 _LINES_SEEN = 1 << 16
 """How many bytes at the end of a history are searched for its last event."""
@@ -177,16 +188,14 @@ def _read_new_runs(
     unjudged: list[UncheckedRun] = []
     unread = [run for run in directories - indexed.keys() if _is_local_run(root / run)]
     unread.sort(key=lambda run: run.rpartition("/")[2])
-    find_night = _make_run_to_night_lookup(root, indexed.values()) if unread else None
     for run in unread:
-        assert find_night is not None
         folder = root / run
         test: TestRecord | None = None
         try:
             secrets = load_secrets(folder)  # an earlier release has not hidden them in its records
             test = hide_in_record(store.read_test_record(folder), secrets)
             results = secrets.hide_in(store.read_results(folder))
-            new.append(digests.summarize_run(run, find_night(run), test, results))
+            new.append(digests.summarize_run(run, "", test, results))
         except FileNotFoundError as error:
             state, why = _explain_missing_verdict(folder, str(error.filename))
             unjudged.append(UncheckedRun(run, state, why, test))
@@ -194,7 +203,21 @@ def _read_new_runs(
             raise
         except StoreError as error:
             unjudged.append(UncheckedRun(run, "damaged", str(error), test))
+    if new:
+        _assign_nights(_NightFinder(root, indexed.values()), new, unjudged)
     return new, unjudged
+
+
+def _assign_nights(finder: _NightFinder, new: Sequence[RunSummary], unjudged: Sequence[UncheckedRun]) -> None:
+    """Give each new run its night. A run without a verdict may have begun that night, or prolonged it."""
+    oldest = parse_timestamp(new[0].start_timestamp) - _NIGHT_MAX
+    for run in sorted([*new, *unjudged], key=lambda run: run.start_timestamp):
+        if isinstance(run, RunSummary):
+            run.night = finder.find_night(run.run, _estimate_end(run))
+            continue
+        with suppress(ValueError):  # a damaged run's name may be no date
+            if (began := parse_timestamp(run.start_timestamp)) > oldest:
+                finder.find_night(run.run, _read_local_time() if run.state == "in progress" else began)
 
 
 def _is_local_run(directory: Path) -> bool:
@@ -270,38 +293,74 @@ def _describe_run_progress(history: Path) -> str:
         return ""
 
 
-def _make_run_to_night_lookup(root: Path, known: Iterable[RunSummary]) -> Callable[[str], str]:
-    """Return a function that takes a run's directory, and returns the name of the night it belongs to.
+class _NightFinder:
+    """Applies rules 1 and 2 to new runs, which must come in the order of their start times."""
 
-    `known` has the runs that are already indexed. Call the function for the other runs in the order of their
-    start times.
-    """
-    records = [folder.name for folder in record.list_nights(root)]  # the newest first
-    read: dict[str, frozenset[str]] = {}
-    names = sorted({*records, *(one.night for one in known)})
+    def __init__(self, root: Path, known: Collection[RunSummary]) -> None:
+        self._root, self._known = root, known
+        self._planned = [folder.name for folder in record.list_nights(root)]  # the newest first
+        self._names = sorted({*self._planned, *(one.night for one in known)})
+        self._read_records = cache(partial(_read_records, root))
+        self._list_runs = cache(
+            lambda name: frozenset[str]().union(*(one.list_runs() for one in self._read_records(name)))
+        )
+        self._ends: dict[str, datetime] = {}
 
-    def list_night_runs(name: str) -> frozenset[str]:
-        if name not in read:
-            read[name] = frozenset[str]().union(*(one.list_runs() for one in _read_records(root, name)))
-        return read[name]
-
-    def find_night(run: str) -> str:
+    def find_night(self, run: str, ended: datetime) -> str:
+        """Return the name of the night of the run with this directory."""
         stamp = run.rpartition("/")[2]
-        latest = (parse_timestamp(stamp) + _CLOCKS_APART).strftime("%Y%m%dT%H%M%S")
-        for name in [
-            *[name for name in records if name <= stamp][:_RECORDS_READ],
-            *[name for name in records if stamp < name <= latest],
-        ]:
-            if run in list_night_runs(name):
-                return name
-        before = bisect_right(names, stamp)
-        last = names[before - 1] if before else None
-        if last is not None and last not in records and _get_night_date(last) == _get_night_date(stamp):
-            return last
-        names.insert(before, stamp)
+        began = parse_timestamp(stamp)
+        latest = (began + _CLOCKS_APART).strftime("%Y%m%dT%H%M%S")
+        near = [name for name in self._planned if stamp < name <= latest]
+        near += [name for name in self._planned if name <= stamp][:_RECORDS_READ]
+        planned = chain(
+            (name for name in near if run in self._list_runs(name)),
+            (name for name in near if self._has_overlap(name, began, ended)),
+        )
+        if found := next(planned, None):
+            return found
+        found = self._find_unplanned_night(stamp, ended)
+        self._ends[found] = max(self._find_end(found), ended)
+        return found
+
+    def _has_overlap(self, planned: str, began: datetime, ended: datetime) -> bool:
+        start = parse_timestamp(planned)
+        if ended < start + _SECOND and began < start:
+            return False
+        spent = max((one.spent_seconds for one in self._read_records(planned)), default=0.0)
+        return (began + _SECOND - start).total_seconds() <= spent or record.is_running(
+            self._root / FOLDER / planned
+        )
+
+    def _find_unplanned_night(self, stamp: str, ended: datetime) -> str:
+        began, place = parse_timestamp(stamp), bisect_right(self._names, stamp)
+        earlier = [name for name in self._names[:place][-1:] if name not in self._planned]
+        later = [name for name in self._names[place : place + 1] if name not in self._planned]
+        nights = chain(
+            (name for name in later if parse_timestamp(name) - ended <= _PAUSE),
+            (name for name in (*earlier, *later) if _get_night_date(name) == _get_night_date(stamp)),
+            (name for name in earlier if began - self._find_end(name) <= _PAUSE),
+        )
+        if found := next((name for name in nights if began - parse_timestamp(name) < _NIGHT_MAX), None):
+            return found
+        self._names.insert(place, stamp)
         return stamp
 
-    return find_night
+    def _find_end(self, name: str) -> datetime:
+        if name not in self._ends:
+            ends = (_estimate_end(run) for run in self._known if run.night == name)
+            self._ends[name] = max(ends, default=parse_timestamp(name))
+        return self._ends[name]
+
+
+def _estimate_end(run: RunSummary) -> datetime:
+    """Return a time that is not after the run's end. A simulated run's seconds are virtual."""
+    seconds = 0.0 if get_built_in_traits(run.world).is_simulated else run.seconds
+    return parse_timestamp(run.start_timestamp) + timedelta(seconds=min(seconds, _NIGHT_MAX.total_seconds()))
+
+
+def _read_local_time() -> datetime:
+    return datetime.now()  # noqa: DTZ005 (names have no offset)
 
 
 def _get_night_date(stamp: str) -> str:

@@ -63,7 +63,7 @@ def take_turn(runs: EntryRuns, seeds: int) -> None:
             if _is_red(runs, tried) or not any(run.is_open for run in row.runs):
                 _rerun_and_shrink(runs, common, tried)
         elif has_failed or (tried.result.outcome in store.KEPT and not row.outcomes):
-            row.runs.append(_store_swept_run(runs, common, tried))
+            _store_swept_run(runs, common, tried, len(row.runs))
             row.outcome, row.summary = tried.result.outcome, tried.result.summary
         row.tried += not runs.is_stopped  # a resumed night repeats an interrupted seed
         if not has_seeds_left(row) or runs.seconds_left <= 0:
@@ -79,7 +79,7 @@ def _rerun_and_shrink(
 
     def compare_with_sweep(results: store.Results) -> None:
         if failed is not None and failed.result.outcome != results.outcome:
-            entry.runs.insert(-1, _store_swept_run(runs, common, failed))
+            _store_swept_run(runs, common, failed, -1)
             entry.outcome = failed.result.outcome
             entry.summary = f"{failed.result.summary} (A rerun of seed {seed} had another outcome.)"
 
@@ -134,25 +134,26 @@ def _simulate(gate: Gate, record: TestRecord) -> JudgedRun:
 
 
 def _store_swept_run(
-    runs: EntryRuns, common: sweep.SweepPlan, swept: sweep.SeedResultWithHistory
-) -> RunRecord:
-    """Save a run in the store as it was swept, without simulating it again."""
+    runs: EntryRuns, common: sweep.SweepPlan, swept: sweep.SeedResultWithHistory, position: int
+) -> None:
+    """Save a run as it was swept, without simulating it again, and insert it among the entry's runs."""
     result = swept.result
     record = build_seed_record(runs.entry, common, result.seed, swept.record)
     directory = store.create_run_directory(runs.root, record.name)
     folder = directory.relative_to(runs.root).as_posix()
-    run = RunRecord(folder=folder, seed=result.seed, outcome=result.outcome, seconds=round(result.seconds, 3))
+    runs.entry.runs.insert(position, run := RunRecord(folder=folder, seed=result.seed))
+    runs.send_update(runs.entry)  # another worker's index gives a run its night as soon as it has a verdict
     if result.workload in CORES:
         store_core_run(directory, record, result)
     else:
         store_run(directory, record, swept)
+    run.outcome, run.seconds = result.outcome, round(result.seconds, 3)
     if swept.played is not None and (standings := swept.played.results.standings):
         # If its cross-check failed, nothing else in the store shows that.
         run.standings = [] if any(found.cross_check == "failed" for found in standings) else standings
         store.write_results(
             directory, msgspec.structs.replace(store.read_results(directory), standings=run.standings)
         )
-    return run
 
 
 def _shrink_failed_run(runs: EntryRuns, folder: Path) -> None:

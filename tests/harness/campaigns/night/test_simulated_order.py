@@ -309,3 +309,16 @@ def test_jobs_limits_the_rows_and_the_other_entries_together():
     [*Scheduler(night.create_night(Path("store"), record), Path("store"), CountingPool(1)).run_entries()]
     assert running == [1, 1, 1]  # the row's first seed is a job of its own
     assert [entry.outcome for entry in record.entries] == ["valid", "valid"]
+
+
+def test_a_swept_run_is_in_the_record_before_the_index_can_read_it():
+    [row] = plan.list_order_rows(["--workload=set", *SMALL], 1)
+    was_judged = {}
+
+    def save(entry):
+        for run in entry.runs:
+            was_judged.setdefault(run.folder, Path("store", run.folder, "verdicts.json").exists())
+
+    EntryJob(entry=replace(row, state="running"), store="store", seconds=60).run(save)
+    [stored] = store.list_runs(Path("store"))
+    assert was_judged == {str(stored.relative_to("store")): False}
