@@ -91,6 +91,27 @@ def write(scenario: Scenario, path: Path) -> None:
     paths.write_atomically(path, encode(portable.make_portable(scenario, path.parent)))
 
 
+def write_without_replacing(scenario: Scenario, path: Path) -> Path:
+    """Write the scenario to `path`, or to NAME-2.json and so on if that is another file. Raises OSError."""
+    data = encode(portable.make_portable(scenario, path.parent))
+    candidate, number = path, 1
+    while True:
+        try:
+            candidate.touch(exist_ok=False)  # claims the name, which a concurrent sweep may want too
+            break
+        except FileExistsError:
+            if candidate.is_file() and candidate.read_bytes() == data:
+                return candidate
+        number += 1
+        candidate = path.with_stem(f"{path.stem}-{number}")
+    try:
+        paths.write_atomically(candidate, data)
+    except BaseException:
+        candidate.unlink()
+        raise
+    return candidate
+
+
 def suggest_trust_flag(path: Path, scenario: Scenario | None = None) -> list[str]:
     """Return the arguments to add to a suggested `replay` or `shrink` command: `["--trust"]` or `[]`.
 

@@ -24,8 +24,9 @@ import msgspec
 
 from splitbrain.harness.assembly import find_workload
 from splitbrain.harness.records.failure_kinds import ALLOWED_SUFFIX, format_title
+from splitbrain.harness.scenarios.files import write_without_replacing
 from splitbrain.harness.scenarios.names import make_file_stem
-from splitbrain.harness.scenarios.scenario import Scenario, write
+from splitbrain.harness.scenarios.scenario import Scenario
 from splitbrain.harness.simulation.budget import TimeBudget
 from splitbrain.harness.simulation.coverage import CoverageTotals
 from splitbrain.harness.simulation.seeds import SeedResult, make_worker_death_result
@@ -259,13 +260,13 @@ def _set_event_on_ctrl_c() -> Iterator[Event]:
 
 
 def _save_scenario(scenario: Scenario, path: Path, tally: SweepTotals) -> None:
-    """Write the scenario to `path`, and count it in `tally`.
+    """Write the scenario to `path`, or to a numbered name if that has another one, and count it.
 
     A write error, such as a full disk, is recorded in `tally` and does not end the sweep.
     """
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
-        write(scenario, path)
+        path = write_without_replacing(scenario, path)
     except OSError as error:
         tally.lost.append(f"{path}: {error.strerror}")
     else:

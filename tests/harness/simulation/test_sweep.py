@@ -407,3 +407,16 @@ def test_the_summary_groups_by_symptom_whichever_checker_found_it():
     groups = [line.partition(",")[0] for line in tally.format_summary_lines() if line.startswith("invalid")]
     assert groups == ["invalid: Lost: 2 of 3", "invalid: Stale: 1 of 3"]
     assert [*tally.failures] == ["invalid: set-full", "invalid: linearizable"]
+
+
+def test_a_different_scenario_gets_a_new_name(tmp_path):
+    def run(nodes):
+        words = "--workload=register --nemesis=partition --time-limit=20 --rate=30 --bug=ReadsWithoutQuorum"
+        arguments = [*words.split(), "--seeds=0", "--jobs=1", f"--nodes={nodes}", f"--failures={tmp_path}"]
+        assert main(["sweep", *arguments]) == 1
+        return {path.name: path.read_bytes() for path in tmp_path.iterdir()}
+
+    first, second = run(3), run(5)
+    assert second.keys() == {"register-0.json", "register-0-2.json"}
+    assert first.items() < second.items()
+    assert run(5) == second
