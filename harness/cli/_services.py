@@ -22,7 +22,11 @@ def print_services(file: str, document: dict[str, Any]) -> None:
         raise CommandError(str(error)) from error
     content = system.description.content
     top = {key: one for key, one in content.items() if key in ServiceKeys.__struct_fields__}
-    tables, problem = content.get("service", {}), system.find_setup_problem(Options((), servers=0))
+    options = Options((), servers=0, adopted="compose" in content or "manifests" in content)
+    tables, lack = content.get("service", {}), system.find_deployment_error(options)
+    if lack is not None and not content:  # any other file may be meant for --agent or --containers
+        raise CommandError(lack)
+    problem = lack or system.find_setup_problem(options)
     document.update(top_level=top, services=tables, problem=problem)
     parts = [f"[service.{format_key(name)}]\n{_format_table(table)}" for name, table in tables.items()]
     print_lines("\n\n".join(filter(None, [_format_table(top), *parts])))

@@ -176,6 +176,16 @@ def test_doctor_prints_the_services_as_toml(tmp_path, capsys):
     assert main(["doctor", f"--system={tmp_path}/absent.toml"]) == 64
 
 
+@pytest.mark.parametrize(
+    ("text", "code", "lacks_command"),
+    [("", 64, True), ("# to do", 64, True), ("port = 80", 0, True), ('compose = "c.yaml"', 0, False)],
+)
+def test_doctor_names_a_file_that_starts_nothing(tmp_path, capsys, text, code, lacks_command):
+    (tmp_path / "app.toml").write_text(text)
+    assert main(["doctor", f"--system={tmp_path}/app.toml"]) == code
+    assert ("it needs a `command`" in "".join(capsys.readouterr())) == lacks_command
+
+
 @pytest.mark.parametrize(("encoding", "shown"), [("ascii", r"caf\xe9"), ("utf-8", "café")])
 def test_doctor_escapes_what_the_terminal_cannot_show(tmp_path, encoding, shown):
     (tmp_path / "app.toml").write_text('command = "echo café"', encoding="utf-8")
