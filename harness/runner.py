@@ -12,7 +12,6 @@ from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
-from tempfile import TemporaryDirectory
 
 from splitbrain.harness.assembly import (
     add_metadata_to_record,
@@ -39,6 +38,7 @@ from splitbrain.harness.store.chosen_load import adopt_chosen_load
 from splitbrain.harness.test import OnlineChecker, Test
 from splitbrain.harness.workers.expectation import raise_if_abandoned
 from splitbrain.harness.worlds import ConfigurableWorld, World
+from splitbrain.harness.worlds.guarded import open_guarded_directory
 
 
 @dataclass(frozen=True)
@@ -101,7 +101,7 @@ def run_and_check(run: Run, directory: Path | None, supervisor: Supervisor | Non
     UnwritableHistory if no event can be written. Without a directory, both are raised at any time.
     """
     supervisor, is_stored = supervisor or Supervisor(), directory is not None
-    with TemporaryDirectory(prefix="splitbrain-") if directory is None else nullcontext(directory) as place:
+    with open_guarded_directory() if directory is None else nullcontext(directory) as place:
         file = Path(place, "history.jsonl")
         with supervisor.watch_run(run, file.parent) as watchers:
             phases = PhaseRecorder(watchers.observer)
@@ -160,7 +160,7 @@ def _add_control(checked: CheckedRun, file: Path, seconds: int) -> list[Problem]
     """Send a run's load to a fresh cluster, add the result to the history's file, and return its problems."""
     run = checked.run
     load = build_load(build_test(remove_faults(run.record, seconds)))
-    with TemporaryDirectory(prefix="splitbrain-") as place:
+    with open_guarded_directory() as place:
         try:
             problems = [*run_synchronously(load, run.world, Path(place), PhaseRecorder())]
         except asyncio.CancelledError:

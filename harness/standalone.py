@@ -52,20 +52,36 @@ def start_cluster(**options: Any) -> ScriptedCluster:
     caller = Path(sys._getframe(1).f_globals.get("__file__", "script"))
     try:
         session = _prepare_session(options, caller)
-        session.close = partial(_close, session, caller)
         try:
-            session.start()
-        except RunEnded:
-            raise SetupError(_explain(session, *session.finish({"unfinished": "no set-up"}))) from None
+            _start(session, caller)
+        except store.StoreError as error:
+            if not (_is_example() and session.test.is_simulated):
+                raise
+            # The unstored tries of this example had no error, so Hypothesis would call the test flaky.
+            session = _prepare_session(options, caller)
+            session.is_stored = False
+            _start(session, caller, str(error))
     except (WrongOption, registry.UnknownName, execution.MissingDependency, store.StoreError) as error:
         raise SetupError(str(error)) from None
     _running.append(session)
     return ScriptedCluster(session)
 
 
+def _start(session: Session, caller: Path, store_error: str = "") -> None:
+    __tracebackhide__ = True
+    session.close = partial(_close, session, caller, store_error)
+    try:
+        session.start()
+    except RunEnded:
+        raise SetupError(_explain(session, *session.finish({"unfinished": "no set-up"}))) from None
+
+
+def _is_example() -> bool:
+    return "hypothesis" in sys.modules and bool(sys.modules["hypothesis"].currently_in_test_context())
+
+
 def _prepare_session(keywords: dict[str, Any], caller: Path) -> Session:
-    hypothesis = sys.modules.get("hypothesis")
-    is_example = hypothesis is not None and hypothesis.currently_in_test_context()
+    is_example = _is_example()
     is_seeded = is_example or "seed" in keywords
     given = scripted_options.list_given_arguments(with_drawn_seed=not is_seeded)
     keywords = {"seed": 0, **keywords} if is_example else keywords
@@ -81,14 +97,15 @@ def _prepare_session(keywords: dict[str, Any], caller: Path) -> Session:
         command = [*rerun.reconstruct_pytest_command([test], load_plugin=False), *(given or seed)]
     record = scripted_options.build_record(options, name, command)
     session = Session(record, resolve.build_world(options), Path(options.store), sys.stdout)
-    if hypothesis is not None and is_example:
-        session.is_final = getattr(hypothesis.control.current_build_context(), "is_final", True)
+    if is_example:
+        context = sys.modules["hypothesis"].control.current_build_context()
+        session.is_final = getattr(context, "is_final", True)
     # Shrinking tries hundreds of examples, and a report takes longer than a simulated one.
     session.is_stored = session.is_final or not session.test.is_simulated
     return session
 
 
-def _close(session: Session, caller: Path, error: BaseException | None) -> None:
+def _close(session: Session, caller: Path, store_error: str, error: BaseException | None) -> None:
     """End the run. Add its report to the `error` that ended the block, or else raise the run's failure."""
     __tracebackhide__ = True
     if session.has_finished:
@@ -105,7 +122,11 @@ def _close(session: Session, caller: Path, error: BaseException | None) -> None:
     if "PYTEST_CURRENT_TEST" in os.environ and not is_discarded:
         _ended.append((session.record.name, directory if session.is_stored else None, results))
     if error is None and session.has_unreported_failure(results):
-        raise AssertionError(_explain(session, directory, results))
+        raise AssertionError(f"{_explain(session, directory, results)}\n{store_error}".rstrip())
+    if store_error and (failure := error or sys.exception()) is not None:
+        failure.add_note(f"no report: {store_error}")
+    elif store_error:
+        warnings.warn(f"splitbrain: no report: {store_error}", stacklevel=3)
     report = f"report: {directory / 'report.html'}"
     verdict = _make_public(f"{session.record.name}: {results.outcome}: {results.summary}")
     notes = [*format_warnings(results), *format_log_findings(results)]

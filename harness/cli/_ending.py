@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import argparse
-import signal
 from collections.abc import Callable
 from contextlib import closing, suppress
 from functools import partial
@@ -18,6 +17,7 @@ from splitbrain.harness.options import stored
 from splitbrain.harness.store import EXIT_CODES, StoreError
 from splitbrain.harness.store.night import STOPPED, NightRecordWriter, list_hunts, read_hunts
 from splitbrain.harness.store.run_directory import CRASH_IMAGE
+from splitbrain.harness.workers.interrupts import describe_stop
 
 if TYPE_CHECKING:
     from splitbrain.harness.campaigns.index.listing import ListedFailure
@@ -42,9 +42,7 @@ def run_to_end(
             publish_night(root)
             run()
     except KeyboardInterrupt:
-        # The handler of SIGTERM makes the process ignore further ones.
-        has_sigterm = signal.getsignal(signal.SIGTERM) == signal.SIG_IGN
-        why = f"stopped by {'SIGTERM' if has_sigterm else 'Ctrl-C'}"
+        why = describe_stop()
         _record_stop(writer, why)
         return EarlyEnd(f"{why}: {format_hint()}", is_signal=True)
     except StoreError as error:

@@ -6,7 +6,7 @@ import argparse
 import sys
 import traceback
 from collections.abc import Iterator, Sequence
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from difflib import get_close_matches
 from pathlib import Path
 from typing import Any, NoReturn
@@ -34,9 +34,12 @@ from splitbrain.harness.cli._output import (
 from splitbrain.harness.kernels.startup import tune_process_for_checking
 from splitbrain.harness.limits import InvalidSetting, override_limits
 from splitbrain.harness.terminal import make_printable
+from splitbrain.harness.workers.interrupts import stop_on_sigterm
 
 _BISECT_ABORT = 128
 _READERS = ("serve", "compare")
+_RUNNERS = ("test", "night", "hunt", "sweep", "replay", "shrink", "keep", "survey")
+"""The commands that have nodes to stop, and partial results to save."""
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -44,7 +47,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     escape_unencodable_output()
     words = sys.argv[1:] if arguments is None else arguments
     dispatch = _dispatch_for_bisection if "--bisect" in words else _dispatch
-    return stop_when_output_closes(lambda: dispatch(arguments))
+    with stop_on_sigterm() if words and words[0] in _RUNNERS else nullcontext():
+        return stop_when_output_closes(lambda: dispatch(arguments))
 
 
 def _dispatch_for_bisection(arguments: Sequence[str] | None) -> int:

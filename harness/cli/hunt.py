@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import argparse
-import signal
 import sys
 import time
 from dataclasses import replace
@@ -83,7 +82,6 @@ def _run_hunt_command(options: argparse.Namespace) -> int:
                 writer, space = (_open_hunt_to_resume if options.resume else _create_hunt)(root, options)
         except (StoreError, TrustRequired, SetupError) as error:
             raise CommandError(str(error)) from error
-        signal.signal(signal.SIGTERM, night.interrupt_on_sigterm)
         run = partial(_run_hunt, writer, space, root, machines, began)
         hint = partial(night.format_resume_hint, "hunt", root, partial(_check_hunt_is_trusted, writer))
         end = run_to_end(run, writer, root, hint)

@@ -8,14 +8,12 @@ from __future__ import annotations
 
 import argparse
 import shlex
-import signal
 from collections import Counter
 from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager, ExitStack, closing, nullcontext, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from types import FrameType
 from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness import trust
@@ -141,7 +139,6 @@ def _list_or_run_night(options: argparse.Namespace, resources: ExitStack) -> int
             writer, scheduler = _open_night(options, root, machines)
     except (StoreError, TrustRequired) as error:
         raise CommandError(str(error)) from error
-    signal.signal(signal.SIGTERM, interrupt_on_sigterm)
     run_hunts = partial(
         nightly.run_unfinished_hunts, writer, root, machines, print_line, is_local=options.on is None
     )
@@ -188,16 +185,6 @@ def print_world_warnings(entries: Iterable[EntryRecord], root: Path) -> None:
             warnings += world.list_warnings() if isinstance(world, WorldWithWarnings) else ()
     for warning in dict.fromkeys(warnings):
         print_line(warning)
-
-
-def interrupt_on_sigterm(signal_number: int, frame: FrameType | None) -> None:
-    """Handle SIGTERM like Ctrl-C, so that the results so far are saved when a CI system ends the job.
-
-    Further SIGTERMs are ignored: some CI systems signal both the process and its group, which would count as
-    a second Ctrl-C.
-    """
-    signal.signal(signal.SIGTERM, signal.SIG_IGN)
-    raise KeyboardInterrupt
 
 
 def _plan_night_and_hunts(options: RunOptions, path: Path | None) -> tuple[NightRecord, list[NightRecord]]:

@@ -16,7 +16,7 @@ from collections import Counter
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
-from itertools import islice
+from itertools import islice, tee
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -50,6 +50,7 @@ from splitbrain.harness.options.numbers import parse_count, parse_seconds, valid
 from splitbrain.harness.store import EXIT_CODES, StoreError
 from splitbrain.harness.terminal import make_printable
 from splitbrain.harness.trust import search_path
+from splitbrain.harness.workers.interrupts import describe_stop
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
 if TYPE_CHECKING:
@@ -259,7 +260,7 @@ def _run_sweep(options: argparse.Namespace) -> int:
         plan = replace(_build_sweep_plan(read_options(options)), coverage=options.coverage is not None)
         get_sweep_weights(plan)
         _check_sweep_options(options)
-        runs = None if options.order is None else _list_order(options)
+        runs, order = (None, None) if options.order is None else tee(_list_order(options))
     except ValueError as error:
         raise CommandError(str(error)) from error
     console = Console(highlight=False, markup=False, emoji=False)
@@ -320,9 +321,18 @@ def _run_sweep(options: argparse.Namespace) -> int:
         print_line("runs: " + ", ".join(f"{name} {tally.runs[name]}" for name in names))
     is_reported = options.coverage is None or _report_coverage(tally, options.coverage)
     if interrupted:
-        print_line("stopped by Ctrl-C before all seeds were run")
-        if not tally.failures:
-            return INTERRUPTED
+        print_line(f"{describe_stop()} before all seeds were run")
+    if order is not None:
+        planned = Counter(own.workloads[0] for own, _ in order)
+    else:
+        planned = Counter(dict.fromkeys(plan.workloads, seeds[-1] - seeds[0] + 1 if seeds else 0))
+    if left := planned - tally.runs:
+        counts = ", ".join(f"{name} {count:,}" for name, count in sorted(left.items()))
+        has_failed_fast = options.fail_fast and tally.failures
+        why = "the stop" if interrupted else "--fail-fast" if has_failed_fast else "the budget"
+        print_line(f"{why} left out {left.total():,} of {planned.total():,} runs: {counts}")
+    if interrupted and not tally.failures:
+        return INTERRUPTED
     if options.budget is not None and not tally.seeds:
         raise CommandError("--budget: it ended before the first run")
     return EXIT_CODES[pick_most_severe_outcome(tally.outcomes)] or (0 if is_reported else USAGE_ERROR)

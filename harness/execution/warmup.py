@@ -16,7 +16,6 @@ import os
 import signal
 import subprocess
 import sys
-import tempfile
 import threading
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, nullcontext
@@ -25,6 +24,7 @@ from typing import TYPE_CHECKING
 
 from splitbrain import ROOT
 from splitbrain.harness.kernels import cache, dispatch
+from splitbrain.harness.worlds.guarded import open_guarded_directory
 
 if TYPE_CHECKING:
     from splitbrain.harness.store import TestRecord
@@ -162,7 +162,7 @@ def _warm_up_workload_checkers(workload: str) -> None:
 
     record = _build_sample_record(workload)
     run = Run(record, build_test(record), registry.create_world(record.world))
-    with tempfile.TemporaryDirectory() as name:
+    with open_guarded_directory() as name:
         directory = Path(name)
         store.write_test_record(directory, record)
         checked = run_and_check(run, directory, Supervisor(is_one_of_many=False))

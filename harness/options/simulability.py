@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from textwrap import shorten
 
 from splitbrain.harness import registry
@@ -14,6 +13,7 @@ from splitbrain.harness.records.spec import BaseSpec
 from splitbrain.harness.records.system_files import is_system_file
 from splitbrain.harness.systems import Options, System
 from splitbrain.harness.worlds import SetupError, WorldError
+from splitbrain.harness.worlds.guarded import open_guarded_directory
 
 _TRIAL_SECONDS = 0.1
 """How long the trial's nodes run, in virtual time. A program opens its sockets and threads at its start."""
@@ -74,7 +74,7 @@ def _explain_failed_start(system: System, options: Options) -> str | None:
         finally:
             await cluster.close()
 
-    with TemporaryDirectory() as scratch:
+    with open_guarded_directory() as scratch:
         try:
             return world.run(start_nodes(Path(scratch)))
         except (SetupError, WorldError) as error:

@@ -10,7 +10,7 @@ import threading
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, wait
-from contextlib import nullcontext
+from contextlib import ExitStack, nullcontext
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, TextIO, TypeVar
@@ -28,6 +28,7 @@ from splitbrain.harness.scripted.nemesis import PendingOperation, ScriptedFaults
 from splitbrain.harness.scripted.turns import SANDBOX_LOCK, Turns
 from splitbrain.harness.store import KEPT, Results, TestRecord
 from splitbrain.harness.test import Environment
+from splitbrain.harness.workers.interrupts import stop_on_sigterm
 from splitbrain.harness.worlds import InjectionError, World
 from splitbrain.harness.worlds.sim import Sim
 
@@ -73,6 +74,7 @@ class Session:
         self.was_used = False
         self.has_finished = False
         self._was_misused = False
+        self._signals = ExitStack()
         self._turns = Turns(world) if isinstance(world, Sim) else None
         self._lock = nullcontext() if self._turns is None else SANDBOX_LOCK
         self._outcome: Future[tuple[Path, Results]] = Future()
@@ -99,7 +101,8 @@ class Session:
         `run_in_store`."""
         if (turns := self._turns) is not None:
             self.faults.environment.add_done_callback(lambda _: turns.begin())
-        with self._lock:
+        with self._lock, ExitStack() as signals:
+            signals.enter_context(stop_on_sigterm())
             self._thread.start()
             atexit.register(self._finish_at_exit)
             try:
@@ -110,6 +113,7 @@ class Session:
                 if turns is not None:  # until it ends, its sandbox has this process's environment and streams
                     self._thread.join()
                 raise
+            self._signals = signals.pop_all()
 
     def perform(self, pending: PendingOperation) -> Any:
         """Perform an operation, and return the value that the history has for it. Raises InjectionError."""
@@ -169,7 +173,7 @@ class Session:
             outcome = {"unfinished": _SECOND_THREAD}
         if self.check is not None:
             outcome = {**outcome, "check": self.check.encode()}
-        with self._lock:
+        with self._signals, self._lock:
             self._submit_end(outcome)
             return self._outcome.result()
 

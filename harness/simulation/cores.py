@@ -14,6 +14,7 @@ from typing import NamedTuple
 import msgspec
 
 from splitbrain.harness.records.spec import GOSSIP_CORE, RAFT_CORE
+from splitbrain.harness.worlds.guarded import start_guarded
 
 
 class Core(NamedTuple):
@@ -51,12 +52,15 @@ def simulate_core(workload: str, batch: int, bug: str) -> CoreFailure | None:
     """
     size = CORES[workload].batch
     _, *arguments = build_core_command(workload, batch * size, size, bug)
-    done = subprocess.run([sys.executable, "-P", *arguments], capture_output=True, text=True, check=False)
-    if done.returncode == 0:
+    pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
+    with start_guarded([sys.executable, "-P", *arguments], **pipes) as process:
+        output, errors = process.communicate()
+    if process.returncode == 0:
         return None
-    if not done.stdout:
-        raise RuntimeError(f"{shlex.join(arguments)} exited with {done.returncode}: {done.stderr[-500:]}")
-    failure = msgspec.json.decode(done.stdout, type=CoreFailure)
+    if not output:
+        last = errors[-500:].decode(errors="replace")
+        raise RuntimeError(f"{shlex.join(arguments)} exited with {process.returncode}: {last}")
+    failure = msgspec.json.decode(output, type=CoreFailure)
     command = shlex.join(build_core_command(workload, failure.seed, 1, bug))
     first_line = failure.message.partition("\n")[0] or failure.rule  # a bare `assert` has no message
     failure.message = f"{first_line}; replay it with {command}"

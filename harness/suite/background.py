@@ -17,9 +17,8 @@ from __future__ import annotations
 import signal
 import subprocess
 import sys
-import tempfile
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
 from typing import TextIO
@@ -33,6 +32,7 @@ from splitbrain.harness.workers import capacity, expectation
 from splitbrain.harness.workers.import_path import build_worker_environment, restore_user_pythonpath
 from splitbrain.harness.workers.watchdog import Watchdog
 from splitbrain.harness.worlds.catalogue import get_world_traits
+from splitbrain.harness.worlds.guarded import open_guarded_directory
 
 _LIGHT_OPTIONS = ("--seed", "--store", "--time-limit", f"--world={options.REAL_WORLD}")
 """The options that do not make a run need more of the machine."""
@@ -61,8 +61,8 @@ class BackgroundRun:
 
     def __init__(self, record: TestRecord, root: Path, *, is_brief: bool = False) -> None:
         """Start the run, with `root` as its store. Raises OSError."""
-        self._temporary = tempfile.TemporaryDirectory(prefix="splitbrain-")
-        self._files = Path(self._temporary.name)
+        self._temporary = ExitStack()
+        self._files = Path(self._temporary.enter_context(open_guarded_directory()))
         self._is_interrupted = False
         (self._files / "record").write_bytes(msgspec.json.encode(record))
         with (self._files / "output").open("w") as output, expectation.create_memory() as memory:
@@ -123,7 +123,7 @@ class BackgroundRun:
             self._process.wait()
         finally:
             self._watchdog.close()
-            self._temporary.cleanup()
+            self._temporary.close()
 
     def _interrupt(self) -> None:
         self._is_interrupted = self._watchdog.is_impatient = True

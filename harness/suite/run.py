@@ -29,6 +29,7 @@ from splitbrain.harness.suite.gate import describe_standings, read_gate_or_exit
 from splitbrain.harness.suite.starts import record_start, skip_if_start_has_failed
 from splitbrain.harness.terminal import make_lines_printable, make_printable
 from splitbrain.harness.verdict import OVERTIME
+from splitbrain.harness.workers.interrupts import stop_on_sigterm
 
 if TYPE_CHECKING:
     from splitbrain.harness.campaigns.night.gate import Gate
@@ -81,7 +82,8 @@ class PromiseTestRun:
         if self._background is None:
             skip_if_start_has_failed(self._config, self._test)
         try:
-            directory, results = self._execute_run()
+            with stop_on_sigterm():
+                directory, results = self._execute_run()
         except execution.MissingDependency as missing:
             pytest.fail(make_lines_printable(f"{self._record.name}: setup failed: {missing}"), pytrace=False)
         except (store.StoreError, UnwritableHistory) as error:

@@ -19,7 +19,6 @@ from collections.abc import Iterator
 from concurrent.futures import Future, InvalidStateError
 from contextlib import closing, suppress
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import Any
 from uuid import uuid4
 
@@ -28,6 +27,7 @@ from splitbrain.harness.workers.dask_counts import SharedCounts
 from splitbrain.harness.workers.dask_monitor import ClusterMonitor
 from splitbrain.harness.workers.local import LocalPool
 from splitbrain.harness.workers.pool import INTERRUPTED, Job, JobGroup, RejectedResult
+from splitbrain.harness.worlds.guarded import open_guarded_directory
 
 _CONNECT_SECONDS = 10.0
 _POLL_SECONDS = 1.0
@@ -154,7 +154,7 @@ def _run_job(pickled_job: bytes) -> bytes:
     worker: Any = get_worker()
     task = worker.state.tasks[worker.get_current_task()]
     group: JobGroup[Job[Any]] = JobGroup(LocalPool(1))
-    with TemporaryDirectory(prefix="splitbrain-") as scratch, closing(group):
+    with open_guarded_directory() as scratch, closing(group):
         job = pickle.loads(pickled_job).relocate(Path(scratch))
         group.start(job, Path(scratch) / "output")
         while task.state in ("executing", "resumed"):

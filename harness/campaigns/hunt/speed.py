@@ -9,7 +9,6 @@ application.
 
 from __future__ import annotations
 
-import tempfile
 from collections.abc import Iterable
 from pathlib import Path
 from random import Random
@@ -20,6 +19,7 @@ from splitbrain.harness.store import FAILED, KEPT
 from splitbrain.harness.store.night import EntryRecord
 from splitbrain.harness.workers import capacity
 from splitbrain.harness.worlds import SetupError, World
+from splitbrain.harness.worlds.guarded import open_guarded_directory
 from splitbrain.nemesis.sampler import SLOW_FAILOVER_SECONDS
 
 LONG_FAULT_SECONDS = SLOW_FAILOVER_SECONDS
@@ -58,7 +58,7 @@ def explain_unsupported_speedup(world: World) -> str | None:
         finally:
             await cluster.close()
 
-    with tempfile.TemporaryDirectory() as directory:
+    with open_guarded_directory() as directory:
         try:
             world.run(try_accelerating_cluster(Path(directory)))
         except SetupError as error:

@@ -47,6 +47,7 @@ from splitbrain.harness.runner import Run, run_and_check, write_record
 from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.store.run_directory import CRASH_IMAGE
 from splitbrain.harness.store.signatures import list_keys
+from splitbrain.harness.worlds.guarded import open_guarded_directory
 
 _POINTS_AT_PLACE = 4
 _POINTS_NEARBY = 8
@@ -74,7 +75,7 @@ class ImageExperiment:
     @staticmethod
     def read(file: Path) -> ImageExperiment:
         """Read an image's file. Raises StoreError."""
-        with TemporaryDirectory() as scratch:
+        with open_guarded_directory() as scratch:
             header = image.unpack(file, unpacked := Path(scratch, "image"))
             faults = list_injected_faults(History.read(unpacked / "history.jsonl"))
             crashes = [fault.record for fault in faults if isinstance(fault.record, CrashImageRecord)]
@@ -87,7 +88,7 @@ class ImageExperiment:
 
     def write(self, file: Path, repeats: tuple[int, int]) -> None:
         """Write the old image, with the faults that the new recordings get."""
-        with TemporaryDirectory() as scratch:
+        with open_guarded_directory() as scratch:
             header = image.unpack(self.file, unpacked := Path(scratch, "image"))
             image.write_header(unpacked, msgspec.structs.replace(header, record=self.spec))
             image.pack(unpacked, file)

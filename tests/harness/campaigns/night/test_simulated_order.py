@@ -25,12 +25,13 @@ from splitbrain.harness.cli import main
 from splitbrain.harness.cli.night import check_entries_are_trusted
 from splitbrain.harness.judge.nights import judge_night
 from splitbrain.harness.scenarios.scenario import simulate_seed
-from splitbrain.harness.simulation import seeds
+from splitbrain.harness.simulation import cores, seeds
 from splitbrain.harness.simulation.cores import CORES
 from splitbrain.harness.store import night
 from splitbrain.harness.store.night import NightRecord, PlanRecord, RunRecord
 from splitbrain.harness.store.signatures import list_keys
 from splitbrain.harness.workers.local import LocalPool
+from splitbrain.harness.worlds.guarded import start_guarded
 from splitbrain.workloads.set import Set
 
 SMALL = ["--nodes=3", "--time-limit=4", "--rate=10"]
@@ -168,7 +169,8 @@ def test_the_summary_names_the_workloads_that_the_budget_left_without_a_seed(row
 
 def test_a_core_that_fails_without_a_message_still_names_its_seed(monkeypatch):
     output = json.dumps({"seed": 7, "rule": "AssertionError", "message": ""})
-    monkeypatch.setattr(subprocess, "run", lambda *_, **__: SimpleNamespace(returncode=1, stdout=output))
+    simulator = ["sh", "-c", 'echo "$0"; exit 1', output]
+    monkeypatch.setattr(cores, "start_guarded", lambda _, **pipes: start_guarded(simulator, **pipes))
     result = seeds.run_seed(seeds.SweepPlan(workloads=("raft-core",)), "raft-core", 0)
     assert (result.outcome, result.shown) == ("invalid", "invalid: AssertionError")
     assert result.summary.endswith("impl.bugs.search raft 7")
