@@ -151,6 +151,6 @@ def test_a_night_names_no_run_outside_its_store(run):
 def test_clean_deletes_nothing_behind_a_link(run):
     elsewhere = shutil.copytree(run, Path("elsewhere") / STAMP)
     link(Path("store/linked"), "elsewhere")
-    assert main(["clean"]) == 0
+    assert main(["clean", "--all"]) == 0
     assert not run.exists()
     assert (elsewhere / "test.json").exists()
