@@ -28,6 +28,17 @@ _THIRD_PARTY_IMAGES = re.compile(
     "cassandra|scylla|cockroach|couchdb|neo4j|influxdb|pgbouncer|keycloak|nginx|haproxy|traefik"
 )
 """Whole names of images, because `redis-worker` is more likely the user's own."""
+_PUBLISHERS = re.compile(
+    rf"|library|bitnami\w*|ubuntu|chainguard|apache|{_BACKENDS.pattern}|mongodb|percona|ankane|dpage|edoburu|"
+    "confluentinc|wurstmeister|redpandadata|coreos|etcd-development|hashicorp|opensearchproject|getmeili|"
+    "scylladb|cockroachdb|yandex|keycloak|nginxinc|haproxytech|prom|jaegertracing|openzipkin|axllent|mher"
+)
+"""The owners of those images. Any other owner, or a private registry, may mean the user's own build."""
+_SERVER_PROGRAMS = re.compile(
+    rf"-.*|docker-entrypoint(\.sh)?|(?!(mysql|mariadb|mongo)$)({_THIRD_PARTY_IMAGES.pattern})(-server)?|"
+    r"mongo[ds]|mysqld|mariadbd|(redis|valkey)-sentinel|nginx-debug|server|agent|start[\w-]*"
+)
+"""The first word of a command that starts such an image's server: an option, a program or a subcommand."""
 _BACKEND_PORTS = frozenset((1433, 2181, 2379, 3306, 4222, 5432, 5672, 6379, 9042, 9092, 9200, 11211, 27017))
 _POSTGRES_IMAGES = ("postgres", "postgis", "pgvector", "timescaledb")
 _USUAL_PORTS = (80, 8080, 8000, 3000, 5000)
@@ -42,7 +53,12 @@ class Choices:
     """The roles that `splitbrain init` gives to a project's services."""
 
     def __init__(self, project: Project) -> None:
-        self._all = project.services
+        # Often one service builds an image, and others only name it.
+        built = [one for one in project.services.values() if "build" in one and "image" in one]
+        builds = {_get_repository(one): {"build": one["build"]} for one in built}
+        self._all = {
+            name: {**builds.get(_get_repository(one), {}), **one} for name, one in project.services.items()
+        }
         hosts = list_host_names(project.model)
         self._declared = {name: {*one.get("depends_on", ())} for name, one in self._all.items()}
         self._named = {name: _list_named_services(one, hosts) - {name} for name, one in self._all.items()}
@@ -54,22 +70,35 @@ class Choices:
         self.services = [name for name in self._all if name not in self.left_out]
         """The services that get faults."""
         self.entry = max(self.services, key=self._rank_as_entry)
-        """The service that gets the requests."""
+        self.requested = [name for name in self.services if self._is_replica_of_entry(name)]
+        """The services that get the requests."""
         ports = _list_ports(self._all[self.entry])
         self.port = min(ports, key=lambda port: port not in _USUAL_PORTS, default=None)
         databases = filter(self._is_postgres, self.services)
         self.database = max(databases, key=self._rank_as_database, default=None)
         """The application's PostgreSQL server, if it has one."""
-        self.third_party = [one for one in self.services if one != self.entry and self._is_third_party(one)]
+        self.third_party = [*filter(self._is_third_party, self.services)]
         """The services that run another project's program."""
 
+    def _is_replica_of_entry(self, name: str) -> bool:
+        """Return whether a service has the entry's program, and but for a number its name, like `node2`."""
+
+        def describe(name: str) -> tuple[object, ...]:
+            service = self._all[name]
+            program = _get_repository(service) or service.get("build")
+            ports = _list_ports(service) or _list_ports(self._all[self.entry])
+            return re.sub(r"\d+", "", name), program, ports
+
+        return describe(name) == describe(self.entry)
+
     def _is_third_party(self, name: str) -> bool:
-        """Return whether a service runs a well-known image's own program, and no script of the user's."""
-        service, image = self._all[name], _get_image_name(self._all[name])
-        if "build" in service or not _THIRD_PARTY_IMAGES.fullmatch(image):
+        """Return whether a service runs a well-known image's own server, which is not the one under test."""
+        service, repository = self._all[name], _get_repository(self._all[name])
+        if "build" in service or repository == _get_repository(self._all[self.entry]):
             return False
-        is_script = re.search(r"(?<!docker-entrypoint)\.sh\b", _join_command(service))
-        return not is_script and (image not in _POSTGRES_IMAGES or self._is_postgres(name))
+        owner, image = ["", *repository.split("/")][-2:]
+        is_well_known = _PUBLISHERS.fullmatch(owner) and _THIRD_PARTY_IMAGES.fullmatch(image)
+        return bool(is_well_known) and _runs_server(service)
 
     def _rank_as_entry(self, name: str) -> tuple[int, ...]:
         service, ports = self._all[name], _list_ports(self._all[name])
@@ -172,8 +201,24 @@ def _is_public(service: Service) -> bool:
     return "ports" in service or is_routed or "VIRTUAL_HOST" in service.get("environment", ())
 
 
+def _runs_server(service: Service) -> bool:
+    """Return whether a service's command, if it has one, starts the server of its image and no script."""
+    command = _join_command(service).strip()
+    if re.search(r"(?<!docker-entrypoint)\.sh\b", command):
+        return False
+    script = re.sub(r"^(\S*/)?(ba|a|da)?sh( +-\w+)+\s+", "", command).replace("\\\n", " ")
+    last = re.split("&&|;|\n", script)[-1] if script != command else command
+    words = [word for word in last.split() if word != "exec"]
+    return not command or bool(words and _SERVER_PROGRAMS.fullmatch(re.sub("^/.*/", "", words[0])))
+
+
+def _get_repository(service: Service) -> str:
+    """Return the service's image without its version and Docker Hub's prefixes, or "" if it names none."""
+    return re.sub(r"^(docker\.io/)?(library/)?|(:[^/@]*)?(@.*)?$", "", str(service.get("image", "")))
+
+
 def _get_image_name(service: Service) -> str:
-    return str(service.get("image", "")).partition("@")[0].rpartition("/")[2].partition(":")[0]
+    return _get_repository(service).rpartition("/")[2]
 
 
 def _list_ports(service: Service) -> list[int]:

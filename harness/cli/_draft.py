@@ -30,7 +30,7 @@ def draft_system_file(project: Project, directory: Path, named: str | None = Non
     return Template(_TEMPLATE.read_text()).substitute(
         compose=_quote(os.path.relpath(named, directory) if named else found),
         guess=" Check both." if choices.port else " Both are guesses: the Compose file names no port.",
-        requests_to=f"[{_quote(choices.entry)}]",
+        requests_to=f"[{', '.join(map(_quote, choices.requested))}]",
         port=choices.port or _DEFAULT_PORT,
         unfit="".join(f"\n# {name} {why}." for name, why in choices.left_out.items()),
         services=f"[{', '.join(map(_quote, choices.services))}]",
@@ -44,7 +44,7 @@ def describe_draft(project: Project) -> list[str]:
     choices, closed = Choices(project), replace(project, is_closed=True)
     port = choices.port or f"{_DEFAULT_PORT} (a guess: the Compose file names none)"
     lines = [
-        f"requests:  {choices.entry}, port {port}",
+        f"requests:  {', '.join(choices.requested)}, port {port}",
         f"faults:    {', '.join(choices.services)}",
         *(f"no faults: {name} {why}" for name, why in choices.left_out.items()),
         *([f"not yours: {', '.join(choices.third_party)} (third_party)"] if choices.third_party else ()),

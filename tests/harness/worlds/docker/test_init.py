@@ -122,6 +122,17 @@ def test_the_query_has_a_dollar_sign_only_once():
         ("image: docker.io/bitnami/postgresql", True),
         ("image: 'rabbitmq:4-management'", True),
         ("image: redis, command: redis-server --appendonly yes", True),
+        ("image: 'valkey/valkey:8@sha256:" + "0" * 64 + "'", True),
+        ("image: postgres, command: -c max_connections=9", True),
+        ("image: redis, command: [sh, -c, 'rm -f x && exec redis-server']", True),
+        ("image: nginx, command: [nginx, -g, 'daemon off;']", True),
+        ("image: quay.io/coreos/etcd, command: /usr/local/bin/etcd --name a", True),
+        ("image: minio/minio, command: server /data", True),
+        ("image: ghcr.io/acme/flower", False),
+        ("image: 'registry.example.com:5000/vault'", False),
+        ("image: redis, command: [sh, -c, 'while :; do redis-cli blpop jobs 0 | ./handle; done']", False),
+        ("image: mongo, command: mongosh --host db /app/worker.js", False),
+        ("image: mongo, command: mongo /app/worker.js", False),
         ("image: acme/redis-worker", False),
         ("image: redis, build: .", False),
         ("image: postgres, entrypoint: /backup.sh", False),
@@ -132,3 +143,27 @@ def test_well_known_images_are_marked_as_third_party(capsys, other, is_marked):
     description = draft("web: {image: a, ports: [80]}", f"my.db: {{{other}}}")
     assert [one.name for one in description.start_order if one.is_third_party] == ["my.db"] * is_marked
     assert ("not yours: my.db" in capsys.readouterr().out) == is_marked
+
+
+@pytest.mark.parametrize(
+    ("first", "others", "requested"),
+    [
+        (
+            "image: 'hashicorp/vault:1', ports: [81]",
+            "image: 'hashicorp/vault:2'",
+            ["node1", "node2", "node3"],
+        ),
+        ("build: ., ports: [81]", "build: .", ["node1", "node2", "node3"]),
+        ("build: ., ports: [81]", "build: ./worker", ["node1"]),
+    ],
+)
+def test_replicas_of_the_tested_service_are_treated_alike(first, others, requested):
+    description = draft(f"node1: {{{first}}}", f"node2: {{{others}}}", f"node3: {{{others}}}")
+    assert description.requests_to == requested
+    assert not any(one.is_third_party for one in description.start_order)
+
+
+@pytest.mark.parametrize(("build", "marked"), [("build: ., ", []), ("", ["a", "b"])])
+def test_an_image_that_the_project_builds_is_its_own(build, marked):
+    description = draft(f"a: {{{build}image: redis}}", "b: {image: redis}", "web: {image: w, ports: [80]}")
+    assert [one.name for one in description.start_order if one.is_third_party] == marked
