@@ -9,8 +9,11 @@ from splitbrain.harness.worlds.links.refusals import ERRORS, Refusals
 from splitbrain.harness.worlds.links.wire.http1_errors import HttpEditor
 from splitbrain.harness.worlds.links.wire.resp_commands import list_possible_errors
 from splitbrain.harness.worlds.links.wire.resp_errors import RedisEditor
+from splitbrain.harness.worlds.links.wire.resp_scripts import learn_script
 from tests.harness.worlds.request_cases import DONE, GET, INCR, POST
 
+READ_ONLY = b"ERR Write commands are not allowed from read-only scripts."
+OOM = b"OOM command not allowed when used memory > 'maxmemory'."
 PAGE = b"GET / HTTP/1.1\r\n\r\n"
 
 
@@ -110,6 +113,35 @@ def test_a_server_without_read_only_scripts_refuses_them_all(edit):
     )
     assert callee == script.replace(b"4\r\neval", b"7\r\nEVAL_RO")
     assert caller == b"-OOM command not allowed when used memory > 'maxmemory'.\r\n"
+
+
+@pytest.mark.parametrize(
+    ("complaint", "reply"),
+    [
+        (b"-ERR user_script:1: %b script: 0f" % READ_ONLY, b"-ERR user_script:1: %b script: 0f" % OOM),
+        (b"-store: " + READ_ONLY, b"-store: " + OOM),
+        (b"-NOPERM this user has no permissions to run the 'eval_ro' command", b"-" + OOM),
+        (b"-NOPERM this user has no permissions to run the 'get' command", None),
+    ],
+)
+def test_the_read_only_variant_does_not_show_in_an_error(edit, complaint, reply):
+    script = b"*3\r\n$4\r\neval\r\n$8\r\nreturn 1\r\n$1\r\n0\r\n"
+    assert edit(RedisEditor, script, complaint + b"\r\n")[1] == (reply or complaint) + b"\r\n"
+
+
+@pytest.mark.parametrize(
+    ("script", "is_refused"),
+    [
+        ("if redis.call('get','k') then DEL end PUBLISH", False),
+        ("local n = ARGV[1] and DEL if n then PUBLISH end", False),
+        ("PUBLISH", False),
+        ("if redis.call('get','k') then DEL PUBLISH end", True),
+        ("DEL if ARGV[1] then PUBLISH end", True),
+    ],
+)
+def test_a_script_that_may_only_publish_is_not_refused(script, is_refused):
+    text = script.replace("DEL", "redis.call('del','k')").replace("PUBLISH", "redis.call('publish','c','m')")
+    assert ("NOREPLICAS" in learn_script(text.encode())) == is_refused
 
 
 @pytest.mark.parametrize("start", [b"*1\r\n$5\r\nPSYNC\r\n", b"PING\r\n", b"*1\r\n$x\r\n", b"*0\r\n"])

@@ -24,8 +24,9 @@ The errors
 
 Limits
 ------
-- Redis 6 has no read-only variants, so every script is refused there. Functions, and scripts that branch or
-  that the watcher never saw, may get `oom` for any write.
+- Without the read-only variants, as in Redis 6 or by a user's ACL, every script is refused. Functions, and
+  scripts that branch or that the watcher never saw, may get `oom` for any write.
+- A script that returns a caught error as a plain value returns the read-only variant's text.
 - A proxy for Redis may close the connection at the unknown command.
 - Commands that already wait are ended with CLIENT UNBLOCK. If Redis demands a password, they keep waiting,
   and the result says so.
@@ -70,10 +71,12 @@ _REPLICA_ERRORS = ("READONLY",)
 
 _COMPLAINT = re.compile(rb"-[^\n]*splitbrain-(refused|aborted)-(%b)" % "|".join(_TEXTS).encode(), re.I)
 _SCRIPT_COMPLAINT = re.compile(
-    rb"-ERR (?:Write commands are not allowed from read-only scripts\.([^\r]*)"
-    rb"|Can not execute a script with write flag|unknown command .(?:EVAL|EVALSHA|FCALL)_RO)[^\r]*\r\n"
+    rb"ERR Write commands are not allowed from read-only scripts\."
+    rb"|(?<=^-)(?:ERR Can not execute a script with write flag"
+    rb"|(?:ERR unknown command |NOPERM [^\r]*).(?i:EVAL|EVALSHA|FCALL)_(?i:RO))[^\r]*"
 )
-"""The last is from Redis 6, which has no read-only variants. The group tells where the script has failed."""
+"""A script may pass the first on within its own error. The last is for a server or a user that lacks the
+read-only variants."""
 _ERROR_LINE = re.compile(rb"\n-(?:E|\Z)")
 _WORDS_MAX, _WORD_BYTES_MAX = 16, 64
 _LONG_VALUE = re.compile(rb"\$\d{5}")
@@ -175,9 +178,10 @@ class RedisEditor(Editor):
             elif is_aborting:
                 is_aborting = False
                 stream.set_mode("drop")
-            elif self._script_error and (complaint := _SCRIPT_COMPLAINT.match(line)):
+            elif self._script_error and _SCRIPT_COMPLAINT.search(line):
                 stream.set_mode("drop")
-                stream.sink.write(_build_reply(self._script_error, is_exec=False, place=complaint[1] or b""))
+                text = f"{self._script_error} {_TEXTS[self._script_error]}"
+                stream.sink.write(_SCRIPT_COMPLAINT.sub(text.encode(), line))
 
 
 def _hold_command(stream: CopiedStream) -> Parser[tuple[list[str], int]]:
@@ -203,8 +207,8 @@ def _encode_word(word: str) -> str:
     return f"${len(word)}\r\n{word}\r\n"
 
 
-def _build_reply(error: str, *, is_exec: bool, place: bytes = b"") -> bytes:
+def _build_reply(error: str, *, is_exec: bool) -> bytes:
     text = f"{error} {_TEXTS[error]}"
     if is_exec and error not in _CLUSTER_ERRORS:
         text = f"EXECABORT Transaction discarded because of: {text}"
-    return b"-%b%b\r\n" % (text.encode(), place)
+    return b"-%b\r\n" % text.encode()

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 from splitbrain.harness.worlds.links.wire.resp_commands import ERRORS_BY_COMMAND
 
@@ -19,6 +19,7 @@ WRITE_ERRORS = ("MISCONF", "NOREPLICAS", "READONLY", "OOM")
 SCRIPT_BYTES_MAX = 1 << 20
 
 _CALL = re.compile(r"""CALL\s*\(\s*['"](\w+)(?:['"]\s*,\s*['"](\w+))?""")
+_BRANCH = re.compile(r"\b(?:IF|THEN|ELSE|ELSEIF|FOR|WHILE|REPEAT|UNTIL|DO|FUNCTION|END|AND|OR)\b")
 _SCRIPTS_MAX = 10_000
 _errors_by_digest: dict[str, Sequence[str]] = {}
 
@@ -45,9 +46,21 @@ def list_script_errors(words: Sequence[str]) -> Sequence[str]:
 def _find_errors(text: str) -> Sequence[str]:
     if text.startswith("#!"):
         return WRITE_ERRORS[:-1] if "ALLOW-OOM" in text.partition("\n")[0] else WRITE_ERRORS
-    calls = _CALL.findall(text)
-    known = (ERRORS_BY_COMMAND.get(call[0]) or ERRORS_BY_COMMAND.get("|".join(call), ()) for call in calls)
-    if not (writes := [errors for errors in known if "READONLY" in errors]):
-        return () if any(name in ("PUBLISH", "SPUBLISH", "PFCOUNT") for name, _ in calls) else WRITE_ERRORS
+    blocks = _BRANCH.split(text)
+    if not _list_writes(blocks[0]) and any(_publishes(one) and not _list_writes(one) for one in blocks):
+        return ()  # it may publish without a write, which the real state allows
+    if not (writes := _list_writes(text)):
+        return WRITE_ERRORS
     first = writes if re.search(r"\b(IF|FOR|WHILE|FUNCTION)\b", text) else writes[:1]
     return WRITE_ERRORS if any("OOM" in errors for errors in first) else WRITE_ERRORS[:-1]
+
+
+def _list_writes(text: str) -> list[Collection[str]]:
+    """Return the errors that each write in a part of a script can get."""
+    calls = _CALL.findall(text)
+    known = (ERRORS_BY_COMMAND.get(call[0]) or ERRORS_BY_COMMAND.get("|".join(call), ()) for call in calls)
+    return [errors for errors in known if "READONLY" in errors]
+
+
+def _publishes(text: str) -> bool:
+    return any(name in ("PUBLISH", "SPUBLISH", "PFCOUNT") for name, _ in _CALL.findall(text))
