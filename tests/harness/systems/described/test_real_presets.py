@@ -109,6 +109,8 @@ def test_an_acknowledged_write_survives_each_way_of_going_down(tmp_path, preset)
 def test_postgres_takes_a_setting_stops_despite_a_client_and_starts_despite_an_empty_lock_file(tmp_path):
     async def test(cluster, start):
         assert await call(cluster, f"{PSQL} 'show max_connections'") == ["17"]
+        assert await call(cluster, f'{PSQL} "select ascii(lower(chr(201)))"') == [str(ord("é"))]
+        assert await call(cluster, "psql -X 'host=db user=app replication=true' -Atc IDENTIFY_SYSTEM")
         session = asyncio.create_task(
             cluster.run("caller", shlex.split(f"{PSQL} 'select pg_sleep(99)'"), 120)
         )
