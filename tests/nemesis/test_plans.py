@@ -185,6 +185,11 @@ def test_any_kind_takes_any_victim(kind):
     assert list_victims(done.value) == ["n2"]
 
 
+@pytest.mark.parametrize("plan", ["kill:n1+n2[start=1 duration=2]", "pause:n1+n2"])
+def test_a_list_of_victims_may_follow_a_colon(plan):
+    assert sorted(list_victims(play(plan, time_limit=7.0)[0].value)) == ["n1", "n2"]
+
+
 def test_a_follower_is_not_the_leader():
     disk, pause = play("disk:leader[start=1 duration=1],pause:follower[start=3 duration=1]", time_limit=5.0)
     assert len(disk.nodes | pause.nodes) == 2
