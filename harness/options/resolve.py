@@ -154,7 +154,7 @@ def list_node_names(options: RunOptions | Options) -> list[str]:
     if number is not None:
         return generate_node_names(number * datacenters, datacenters)
     if there is None and description is not None:
-        return generate_node_names(description.nodes * datacenters, datacenters)
+        return generate_node_names(_count_described_nodes(description, options) * datacenters, datacenters)
     if there is None:
         number = get_default_node_count(datacenters, options.system)
         return generate_node_names(number * datacenters, datacenters)
@@ -163,6 +163,20 @@ def list_node_names(options: RunOptions | Options) -> list[str]:
             f"--datacenters={datacenters}: {len(there)} nodes cannot be divided evenly among them"
         )
     return generate_node_names(len(there), datacenters)
+
+
+def _count_described_nodes(description: Description, options: RunOptions) -> int:
+    """Return the number of nodes that a system file, or `--agent`, shows. Raises SetupError."""
+    from splitbrain.harness.systems.described.deployment import count_named_peers
+
+    if count := description.nodes or count_named_peers(options.agent or ""):
+        return count
+    if not (description.command or options.agent):
+        return 1  # the adapter reports that nothing starts a node
+    raise SetupError(
+        f"{description.file}: nodes: it is needed, because the file names no peers; "
+        "write `nodes = 1` for a single server, or the number of replicas"
+    )
 
 
 def choose_seed(options: RunOptions) -> int:

@@ -41,7 +41,7 @@ FILES = {
     "mine.py": ADAPTER,
     "threaded.py": "import threading\nthreading.Thread(target=print).start()\n",
     "blocking.py": "print('there is no event loop')\n",
-    "store.toml": 'command = "sleep 100"\nport = 80\npromises = ["register"]\n'
+    "store.toml": 'command = "sleep 100"\nnodes = 1\nport = 80\npromises = ["register"]\n'
     '[http.read]\nrequest = "GET /{key}"\n[http.write]\nrequest = "PUT /{key}"\nbody = "{value}"\n',
 }
 

@@ -60,7 +60,7 @@ from splitbrain.harness.systems.declared import (
 )
 from splitbrain.harness.systems.search import SearchSpace
 from splitbrain.harness.test import Test
-from splitbrain.harness.worlds import World
+from splitbrain.harness.worlds import SetupError, World
 from splitbrain.harness.worlds.capabilities import DISK_JOURNAL
 from splitbrain.harness.worlds.catalogue import get_world_traits
 from splitbrain.nemesis import NemesisError, list_unsurvivable_fault_factories
@@ -269,7 +269,7 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
     given = parse_run_options(fixed, "hunt")
     system = registry.create_system(given.system)
     declared = _get_search_space(system)
-    nodes = _list_node_counts(given, declared)
+    nodes = _list_node_counts(given, declared, system)
     widest = {count: fill_in_options(given, nemesis="all", nodes=count) for count in dict.fromkeys(nodes)}
     largest = widest[max(widest, key=lambda count: count or 0)]
     validate.validate_options(largest)
@@ -515,9 +515,14 @@ def _list_operations(system: System) -> Sequence[str]:
     return system.operations if isinstance(system, Maintainable) else ()
 
 
-def _list_node_counts(options: RunOptions, declared: SearchSpace) -> Sequence[int | None]:
+def _list_node_counts(options: RunOptions, declared: SearchSpace, system: System) -> Sequence[int | None]:
     if options.nodes is not None or resolve.list_user_specified_hosts(options) is not None:
         return [None]
+    if declared.nodes is SearchSpace().nodes and (system.default_nodes or resolve.read_system_file(options)):
+        try:  # the size of a plain run
+            return [len(resolve.list_node_names(options)) // options.datacenters]
+        except SetupError as error:
+            raise PlanError(str(error)) from error
     servers = options.servers or 1
     return [count for count in declared.nodes if count >= servers] or [servers]
 

@@ -5,7 +5,9 @@
 
 from __future__ import annotations
 
+import itertools
 import os
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal
@@ -33,6 +35,10 @@ from splitbrain.harness.systems.described.traffic import TrafficKeys
 from splitbrain.harness.worlds.services import ALL_SERVICES
 
 _SOURCES = ("compose", "manifests")
+_PEER_KEYS = ("first_command", "leader", "membership")
+_KEYS_THAT_CONFIGURE_NODES = ("command", "arguments", "env", "prepare", "after_start", "setup", "settings")
+_PEER_PLACEHOLDERS = ("nodes", "addresses", "first")
+_REPLICAS = 3
 _CONFLICTS = (
     *((key, "service", "remove one") for key in ("command", "image")),
     *((key, "manifests", "remove one") for key in ("command", "compose")),
@@ -55,7 +61,7 @@ _CONFLICTS = (
 
 class DeploymentKeys(ServiceKeys, msgspec.Struct):
     image: str | None = None
-    nodes: Count = 3
+    nodes: Count | None = None
     compose: str | list[str] | None = None
     manifests: str | list[str] | None = None
     share: list[str] | None = None
@@ -69,7 +75,8 @@ class DeploymentKeys(ServiceKeys, msgspec.Struct):
 @dataclass(frozen=True, kw_only=True)
 class Deployment:
     command: Sequence[str] | None = None
-    nodes: int = 3
+    nodes: int | None = 3
+    """None if the file does not show whether its `command` is a single server or a replica."""
     port: int | None = None
     via: str | None = None
     """A proxy that passes each request on to the client's own node. Any other `via` is in `requests_to`."""
@@ -109,7 +116,7 @@ def read_deployment(reader: Reader) -> Deployment:
     requests_to = top.requests_to or (None if via else proxy) or ()
     deployment = Deployment(
         command=None if top.command is None else order[0].command,
-        nodes=len(node_names) or top.nodes,
+        nodes=len(node_names) or top.nodes or _infer_node_count(reader.content),
         port=top.port,
         via=via,
         settings=settings,
@@ -123,7 +130,7 @@ def read_deployment(reader: Reader) -> Deployment:
         or _are_unlike_services(services, node_names, proxy),
     )
     _check_settings(reader, top)
-    limits.NODES.check(deployment.nodes, f"{reader.file}: nodes")
+    limits.NODES.check(deployment.nodes or 1, f"{reader.file}: nodes")
     return deployment
 
 
@@ -148,6 +155,26 @@ def list_deployment_options(reader: Reader) -> dict[str, Any]:
         and ",".join(top.services or [ALL_SERVICES] * is_application),
         "image": top.image and (locate(top.image) if os.path.exists(locate(top.image)) else top.image),
     }
+
+
+def count_named_peers(text: str) -> int | None:
+    """Return the size of the cluster whose nodes a text refers to, or None if it shows no cluster."""
+    numbers = {*re.findall(r"(?<![A-Za-z0-9-])n([0-9]+)(?![A-Za-z0-9])", text)}
+    last = next(number for number in itertools.count(1) if str(number + 1) not in numbers)
+    if last >= _REPLICAS:
+        return last
+    return _REPLICAS if any(match[2] in _PEER_PLACEHOLDERS for match in list_placeholders(text)) else None
+
+
+def _infer_node_count(content: Mapping[str, Any]) -> int | None:
+    """Return the number of nodes for a file without `nodes`, or None if that would be a guess.
+
+    Copies of a single server would be blamed for sharing no data. And replicas may find each other in ways
+    that the file does not show, so one node would pass without a test of the replication.
+    """
+    texts = [content.get(key) for key in _KEYS_THAT_CONFIGURE_NODES]
+    named = count_named_peers(str(texts).replace("\\n", " "))
+    return named or (_REPLICAS if any(key in content for key in _PEER_KEYS) else None)
 
 
 def _are_unlike_services(services: Mapping[str, Service], nodes: Sequence[str], via: str | None) -> bool:

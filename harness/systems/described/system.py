@@ -53,11 +53,12 @@ class DescribedSystem(WithServices, WithClients, WithGuarantees):
     def __init__(self, description: Description | None = None) -> None:
         super().__init__(description := description or Description())
         self.name = description.name
+        sizes = [description.nodes] if description.nodes else SearchSpace().nodes
         self.search_space = SearchSpace(
             settings=[
                 Setting(name, values[1:]) for name, values in description.settings.items() if values[1:]
             ],
-            nodes=description.hunt.nodes or [description.nodes],
+            nodes=description.hunt.nodes or sizes,
             moments=description.hunt.moments,
             events=description.hunt.events,
         )

@@ -17,7 +17,9 @@ from splitbrain.harness.scenarios.fault_script import FaultScript
 from splitbrain.harness.scenarios.scenario import Origin, Scenario, check_trust, encode, read, write
 from splitbrain.harness.trust.search_path import allow_imports_near_file
 
-SYSTEM = 'command = "bin/server"\nport = 80\nclient = "python3 client.py"\npromises = ["register"]\n'
+SYSTEM = (
+    'command = "bin/server"\nnodes = 3\nport = 80\nclient = "python3 client.py"\npromises = ["register"]\n'
+)
 
 
 @pytest.fixture

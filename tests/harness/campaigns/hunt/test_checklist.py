@@ -27,7 +27,8 @@ worker = { command = "worker" }
 api = { command = "api" }
 """
 REPLICAS = (
-    'command = "node"\nport = 80\n' + APPLICATION[APPLICATION.index("[op") : APPLICATION.index("[service]")]
+    'command = "node"\nnodes = 3\nport = 80\n'
+    + APPLICATION[APPLICATION.index("[op") : APPLICATION.index("[service]")]
 )
 
 
@@ -192,7 +193,7 @@ def test_a_cell_goes_first_if_the_search_doubts_its_fault():
 
 @pytest.mark.parametrize(("recovery", "seconds_after"), [(100, 38), (4, 2)])
 def test_a_slow_store_gets_its_operations_before_its_time_to_recover_is_over(recovery, seconds_after):
-    text = f"""command = "node"\nport = 80\npromises = ["register"]\nrecovery = "{recovery}s"
+    text = f"""command = "node"\nnodes = 3\nport = 80\npromises = ["register"]\nrecovery = "{recovery}s"
     http = {{ read = {{ request = "GET /{{key}}" }}, write = {{ request = "PUT /{{key}}/{{value}}" }} }}"""
     hunt = Hunt("--workload=register", text=text)
     hunt.end(hunt.start(), load=MeasuredLoad(capacity=2, operation_timeout=7))
@@ -214,6 +215,7 @@ within = "15s"
 )
 STORE = """
 command = "node"
+nodes = 3
 port = 80
 promises = ["register", "set"]
 http.read = { request = "GET /{key}" }

@@ -19,6 +19,7 @@ pytestmark = pytest.mark.usefixtures("real_processes")
 BASIC = {"partition", "kill", "pause", "terminate"}
 STORE = """
 command = "sleep 60"
+nodes = 3
 port = 8000
 promises = ["register"]
 [http]

@@ -151,6 +151,7 @@ def test_an_open_run_is_not_counted_as_unknown():
 
 
 UNBUILT = """command = "{here}/build/server"
+nodes = 3
 port = 80
 promises = ["register"]
 http.read = { request = "GET /{key}", missing = 404 }

@@ -12,7 +12,7 @@ from splitbrain.harness.systems.described.reading import InvalidSystemFile
 from splitbrain.harness.systems.described.templates import fill_placeholders
 from splitbrain.harness.trust import TrustRequired, check_run_is_allowed
 
-TOP = 'command = "sh -c true"\nport = 80\n'
+TOP = 'command = "sh -c true"\nnodes = 3\nport = 80\n'
 READ = 'read = { request = "GET /{key}" }\n'
 WRITE = 'write = { request = "PUT /{key}", body = "{value}" }\n'
 COMPLETE = f'{TOP}promises = ["register"]\n[http]\n{READ}{WRITE}'
@@ -60,7 +60,7 @@ def check(*words):
         ('command = "x"\ncompose = "c.yaml"', "either `command` or `compose`"),
         ('command = "x"\n[settings]\nsize = [1]', "settings.size: it would have no effect"),
         (f"[http]\n{READ}", "port: HTTP requests need the port"),
-        (f"{TOP}[http]\n{READ}nodes = 3", "http.nodes: no such key; move it above the first [table]"),
+        (f"port = 80\n[http]\n{READ}nodes = 3", "http.nodes: no such key; move it above the first [table]"),
         (f'{TOP}[http]\nread = "GET /"', "http.read: must be a table"),
         (f"{TOP}[http.raed]", "http.raed: no such key; did you mean read?"),
         (f"{TOP}[http.read]", "http.read: it needs `request`"),
@@ -142,7 +142,8 @@ def test_paths_start_at_the_file_and_options_override_it(write, tmp_path):
     write("", "sub/node")
     write("", "sub/app.db")
     file = write(
-        'command = "node server.js app.db {here}/x {data}"\nclient = "./server.js -v"\nassertions = true',
+        'command = "node server.js app.db {here}/x {data}"\nclient = "./server.js -v"\nassertions = true'
+        "\nnodes = 3",
         "sub/s.toml",
     )
     assert read_description(file).command == [

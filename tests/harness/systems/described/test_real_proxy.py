@@ -77,6 +77,6 @@ def test_the_majority_must_serve_through_the_proxy(tmp_path, quorum, outcome):
 def test_a_warning_about_the_file_is_shown_once(tmp_path):
     rest = SYSTEM[SYSTEM.index("promises") :].replace('via = "proxy"', "")
     unused = 'create = { request = "POST /{key}", body = "{new}" }\n'
-    (tmp_path / "s.toml").write_text('command = "true"\nport = 8080\n' + rest + unused)
+    (tmp_path / "s.toml").write_text('command = "true"\nnodes = 1\nport = 8080\n' + rest + unused)
     done = run([*SPLITBRAIN, "test", "--system=s.toml", "--collect-only"], tmp_path)
     assert (done.returncode, done.stderr.count("warning: s.toml: http.create: it is used only")) == (0, 1)

@@ -143,6 +143,7 @@ def test_replicas_start_whatever_they_need_of_each_other(tmp_path, keys, starts)
 @pytest.mark.nightly
 def test_a_node_is_unsealed_after_each_start_with_the_key_from_the_setup(tmp_path):
     keys = f"""command = "{SERVER}"
+        nodes = 3
         env.KEY = "sesame"
         setup = {{ request = "POST /init", save.unseal_key = "key" }}
         after_start = {{ request = "POST /unseal/{{unseal_key}}" }}"""
