@@ -58,7 +58,7 @@ def confirm_in_any_order(
     """
     if found.valid in ("valid", "unknown") or not history.by_time:
         return found, None
-    events = history.time, history.process, history.type
+    events = history.time, history.client, history.type
     order = order_treating_ties_as_concurrent(*events)
     if not len(order):
         return found, None

@@ -18,8 +18,9 @@ Does not verify
 
 Crashed operations
     A crashed acquire is ignored: its process does not believe that it holds the lock. A crashed release ends
-    the hold, but a failed one does not. A crashed use is ignored. With `free_seconds` and no lease, the
-    system must reclaim an abandoned lock, so a failed release and a crashed use also end the hold.
+    the hold, but a failed one does not. It may take effect late, and so end the client's next hold too,
+    unless another client has had the lock in between. A crashed use is ignored. With `free_seconds` and no
+    lease, the system must reclaim an abandoned lock, so a failed release and a crashed use also end the hold.
 
 Algorithm and source
     A sweep over the holds in order of their start. For the purpose of fencing, see M. Kleppmann, "How to do
@@ -169,8 +170,11 @@ class _LockHistory:
         self.key = history.keys[int(operations.key[rows[0]])]
         held: dict[int, int] = {}  # each process's current hold, as an index into `holds`
         holds: list[tuple[int, int, int]] = []
+        releasing: set[int] = set()  # the clients whose release may still take effect
+        doubted: list[int] = []  # the acquires that such a release may undo
+        clients = history.client[operations.invoke[rows]].tolist()
         for row, name, done, maybe, process in zip(
-            rows.tolist(), f, ok.tolist(), happened.tolist(), operations.process[rows].tolist(), strict=True
+            rows.tolist(), f, ok.tolist(), happened.tolist(), clients, strict=True
         ):
             acquires, releases = name == "acquire" and done, name == "release" and maybe
             if reclaimed:
@@ -183,11 +187,16 @@ class _LockHistory:
             if acquires and process not in held:  # otherwise the acquire is reentrant
                 held[process] = len(holds)
                 holds.append((row, -1, len(history)))
+                releasing &= {process}
+                doubted += [row] * len(releasing)
+            if name == "release" and maybe and not done:
+                releasing.add(process)
         holds.sort(key=lambda hold: int(operations.complete[hold[0]]))
         self.acquire, self.release, self.end = np.array(holds, np.int64).reshape(-1, 3).T
         """For each hold, in order of start: its acquire, its release (or -1), and the event at which it
         ends."""
         self.begin = operations.complete[self.acquire]
+        self.end = np.where(np.isin(self.acquire, doubted), self.begin + 1, self.end)
         if lease_seconds is not None:
             asked = history.time[operations.invoke[self.acquire]]
             expiry = np.searchsorted(history.time, asked + round(lease_seconds * 1e9))
@@ -265,7 +274,8 @@ class _LockHistory:
         holders: dict[Any, int] = {}
         for row, given in zip(self.token_row.tolist(), self.tokens, strict=True):
             other = holders.setdefault(make_hashable(given), row)
-            if operations.process[other] != operations.process[row]:  # otherwise the holder renewed the lock
+            first, second = self.history.client[operations.invoke[[other, row]]]
+            if first != second:  # otherwise the holder renewed the lock
                 text = f"{self._describe_operation(row)}, and {self._describe_operation(other)}"
                 found.append(self._build_evidence("token given twice", text, [other, row]))
                 break

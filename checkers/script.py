@@ -25,13 +25,14 @@ from splitbrain.harness.history import NEMESIS, History, Op
 from splitbrain.harness.verdict import EXCUSED_BY, UNTESTED, Evidence, Verdict
 
 
-class RequestOperation(msgspec.Struct):
+class RequestOperation(msgspec.Struct, omit_defaults=True):
     """One event of a test's request, as a model sees it."""
 
     process: int
     f: str
     key: str | None
     value: Any
+    first_process: int | None = None
 
 
 class RequestCheck(msgspec.Struct):
@@ -61,9 +62,9 @@ def reveal_requests(events: Iterable[Op]) -> list[Op]:
         kind: Any = value.get("type", "invoke") if event.error is None else "info"
         error = event.error or (value.get("result") if kind in ("fail", "info") else None)
         node = value.get("node")
-        revealed.append(
-            Op(event.index, event.time, kind, one.process, one.f, one.key, one.value, error, node)
-        )
+        op = Op(event.index, event.time, kind, one.process, one.f, one.key, one.value, error, node)
+        op.code, op.first_process = value.get("code"), one.first_process
+        revealed.append(op)
     return revealed
 
 

@@ -337,6 +337,7 @@ def build_test_for_recheck(record: TestRecord, *, untrusted: bool = False) -> Te
         script=Script(None, None, final=judging.final) if is_replay else None,
         collects_evidence=judging.collects_evidence,
         judges_convergence=judging.judges_convergence,
+        judges_mismatches=judging.judges_mismatches,
     )
 
 

@@ -526,6 +526,8 @@ class Test:
     """Returns the open failures that the faults so far would explain. These need no long wait either."""
     judges_convergence: bool = True
     """False for a stored run whose release did not tell replicas that differ from lost writes."""
+    judges_mismatches: bool = field(default=True, kw_only=True)
+    """False for a stored run whose release's clients could report a mismatch after a stale read."""
     measures_capacity: bool = False
     """Whether `rate` is only an upper bound, which the set-up lowers to what the system can bear."""
     build_longer_nemesis: Callable[[float], Package] | None = None

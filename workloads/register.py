@@ -161,7 +161,8 @@ class Register(Workload):
             if options.reads == "consistent":  # the run does not look for stale reads, so it misses none
                 servers = ()
             stale = StaleReads(promise.staleness, servers, test.nodes)
-        return stale or Linearizable("cas-register"), *build_common_checkers(test)
+        strict = Linearizable(failed_cas="stated" if test.judges_mismatches else "dropped", is_generated=True)
+        return stale or strict, *build_common_checkers(test)
 
     def create_online_checkers(self, test: Test) -> Sequence[OnlineChecker]:
         # A follower stops the run as `invalid`, also at a stale read or a loss that the promise allows.

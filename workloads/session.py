@@ -77,7 +77,7 @@ class Session(Workload):
         servers = ServerLocalReads(test.nodes[: test.options.servers], one_sequence=True)
         return (
             *([servers] if must_server_reads_be_monotonic(test) else []),
-            Sessions((*SINGLE, "causal") if must_reads_be_fresh(test) else ()),
+            Sessions((*SINGLE, "causal") if must_reads_be_fresh(test) else (), "linearizable"),
             Staleness(
                 0.0 if test.promise is None or test.promise.forbids_stale_reads else test.promise.staleness
             ),

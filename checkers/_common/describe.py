@@ -9,6 +9,7 @@ from decimal import Decimal
 from itertools import pairwise
 from typing import Any
 
+from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.history import FAIL, OK, History, Op, edn
 
 
@@ -122,7 +123,7 @@ def format_gap(seconds: float) -> str:
 def format_process(history: History, row: int) -> str:
     operations = history.operations
     op = history.ops[int(operations.invoke[row])]
-    return f"process {op.process}" + (f" on {op.node}" if op.node else "")
+    return f"process {op.client}" + (f" on {op.node}" if op.node else "")
 
 
 def describe_operation(history: History, row: int) -> str:
@@ -143,7 +144,8 @@ def describe_operation(history: History, row: int) -> str:
     if complete < 0 or not (ok or outcome == FAIL):
         began = format_event_time(history, invoke)
         return f"{format_process(history, row)} {did} (from {began}, outcome unknown)"
-    failed = ", failed" if outcome == FAIL else ""
+    is_mismatch = history.ops[complete].error_code == ErrorCode.MISMATCH
+    failed = "" if ok else ", reported a mismatch" if is_mismatch else ", failed"
     return (
         f"{format_process(history, row)} {did} ({format_event_time(history, invoke)} "
         f"to {format_event_time(history, complete)}{failed})"
@@ -191,8 +193,9 @@ def _describe_successful_operation(op: Op, result: Any) -> str:
     if f in ("add", "remove") and result is False:
         return f"{_PAST_TENSE[f]} {format_value_shortened(argument)}, which changed nothing"
     if f == "acquire" and argument is None:
+        what = "token" if type(result) in (int, float) else "result"  # such as a node's name
         return "acquired the lock" + (
-            "" if result is None else f" with the token {format_value_shortened(result)}"
+            "" if result is None else f" with the {what} {format_value_shortened(result)}"
         )
     if f == "release" and argument is None:
         return "released the lock"

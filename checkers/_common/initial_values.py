@@ -26,7 +26,7 @@ from numpy.typing import NDArray
 
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.register_columns import NotARegister, RegisterOperations
-from splitbrain.checkers._common.register_kinds import CAS
+from splitbrain.checkers._common.register_kinds import CAS, FAILED_CAS
 from splitbrain.checkers._common.values import INFER_INITIAL, make_hashable
 from splitbrain.harness.history import FAIL, History
 from splitbrain.harness.verdict import Verdict
@@ -119,7 +119,8 @@ def _find_reads_before_first_write(columns: RegisterOperations) -> NDArray[np.in
     over = np.full(columns.keys, columns.horizon, np.int64)
     writes = columns.written >= 0
     np.minimum.at(over, columns.key[writes], columns.finish[writes].view(np.int64))
-    return np.flatnonzero((columns.observed >= 0) & (columns.start < over[columns.key]))
+    observes = (columns.observed >= 0) & (columns.kind != FAILED_CAS)
+    return np.flatnonzero(observes & (columns.start < over[columns.key]))
 
 
 def get_observed_value(history: History, columns: RegisterOperations, operation: int) -> Any:
@@ -162,8 +163,11 @@ def annotate_with_initial_values(verdict: Verdict, initial: Mapping[int | str | 
     values = {make_hashable(value): describe.format_value_shortened(value) for value in initial.values()}
     if len(values) == 1:
         [value] = values.values()
-        provided = f"if it began with {value}, which was read before any client wrote it"
-        summary = f"{verdict.summary.removesuffix('.')}, {provided}."
+        keys = ", ".join(map(str, [*initial][:5])) + ", ..." * (len(initial) > 5)
+        subject = "it" if None in initial else f"key{'s' * (len(initial) > 1)} {keys}"
+        provided = f"if {subject} began with {value}, which was read before any client wrote it"
+        claim, _, rest = verdict.summary.removesuffix(".").partition(". ")
+        summary = f"{claim}, {provided}." + f" {rest}." * bool(rest)
         if verdict.valid == "allowed":  # its summary is long, so add a separate sentence
             summary = f"{verdict.summary} This is allowed {provided}."
         return msgspec.structs.replace(verdict, summary=summary, details=details | {"provided": provided})

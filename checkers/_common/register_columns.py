@@ -19,9 +19,11 @@ from numpy.typing import NDArray
 
 from splitbrain.checkers._common.register_kinds import CAS, READ, WRITE
 from splitbrain.checkers._common.values import make_hashable
+from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.history import FAIL, NOTHING, OK, PAIR, PLAIN, History, Values
 
-FailedCas = Literal["dropped", "observed"]
+FailedCas = Literal["stated", "dropped", "observed"]
+"""Which failed compare-and-sets have seen another value: those that state a mismatch, none, or all."""
 
 
 class RegisterArrays(NamedTuple):
@@ -93,8 +95,8 @@ def to_register_columns(
 ) -> RegisterOperations:
     """Convert a history of reads, writes and compare-and-sets to integer arrays.
 
-    `failed_cas` says whether a failed compare-and-set is dropped, or kept as an observation. `initial` has
-    the initial values, indexed by position in `history.keys`. Raises NotARegister if the history has other
+    `failed_cas` says which failed compare-and-sets are kept as observations. `initial` has the initial
+    values, indexed by position in `history.keys`. Raises NotARegister if the history has other
     operations.
     """
     operations = history.operations
@@ -105,7 +107,12 @@ def to_register_columns(
         strange = [history.fs[f] for f in np.flatnonzero(used & (kind_of_f < 0)).tolist()]
     if strange:
         raise NotARegister(f"operations {', '.join(sorted(strange))}: a register has read, write and cas")
-    keep_failed_cas = failed_cas == "observed"
+    is_mismatch = np.zeros(len(operations), np.bool_)
+    if failed_cas != "dropped" and "cas" in history.fs:
+        is_mismatch = (operations.outcome == FAIL) & (operations.f == history.fs.index("cas"))
+        if failed_cas == "stated":
+            codes = history.list_error_codes(operations.complete[is_mismatch])
+            is_mismatch[is_mismatch] = [code == ErrorCode.MISMATCH for code in codes]
     initial = {key: value for key, value in (initial or {}).items() if value is not None}
     selected = None
     if all(type(value) is int for value in initial.values()):
@@ -113,11 +120,11 @@ def to_register_columns(
             history,
             _swap_initial_values_with_none(history, history.values, initial),
             kind_of_f,
-            keep_failed_cas,
+            is_mismatch,
         )
     if selected is None:
         selected = _build_columns(
-            history, _encode_values(history, kind_of_f, keep_failed_cas, initial), kind_of_f, keep_failed_cas
+            history, _encode_values(history, kind_of_f, is_mismatch, initial), kind_of_f, is_mismatch
         )
     assert selected is not None, "values that are coded are integers"
     return replace(selected, initial=initial)
@@ -141,12 +148,12 @@ def _swap_initial_values_with_none(history: History, values: Values, initial: Ma
 
 
 def _build_columns(
-    history: History, values: Values, kind_of_f: NDArray[np.int8], keep_failed_cas: bool
+    history: History, values: Values, kind_of_f: NDArray[np.int8], is_mismatch: NDArray[np.bool_]
 ) -> RegisterOperations | None:
     """Build the history's `RegisterOperations`, or return None if a value read or written is not an integer.
 
-    `kind_of_f` maps each function's code to READ, WRITE or CAS. Failed compare-and-sets are kept only if
-    `keep_failed_cas` is true.
+    `kind_of_f` maps each function's code to READ, WRITE or CAS. Of the failed operations, only those in
+    the mask `is_mismatch` are kept.
     """
     from splitbrain.checkers._common import register_kernels  # Numba is slow to import
 
@@ -154,7 +161,7 @@ def _build_columns(
     keys = len(history.keys)
     selected = register_kernels.select_register_operations(
         kind_of_f, operations.f, operations.outcome, operations.key, operations.invoke, operations.complete,
-        values.kind, values.first, values.second, keys, keep_failed_cas,
+        values.kind, values.first, values.second, keys, is_mismatch,
     )  # fmt: skip
     trouble, columns, total = selected[0], selected[1:8], selected[8]
     if trouble == register_kernels.NO_PAIR:
@@ -165,7 +172,7 @@ def _build_columns(
 
 
 def _encode_values(
-    history: History, kind_of_f: NDArray[np.int8], keep_failed_cas: bool, initial: Mapping[int, Any]
+    history: History, kind_of_f: NDArray[np.int8], is_mismatch: NDArray[np.bool_], initial: Mapping[int, Any]
 ) -> Values:
     """Return value columns in which each value that was read or written is replaced by an integer code.
 
@@ -173,7 +180,7 @@ def _encode_values(
     """
     operations = history.operations
     kind, outcome = kind_of_f[operations.f], operations.outcome
-    counts = np.where(kind == READ, outcome == OK, (outcome != FAIL) | ((kind == CAS) & keep_failed_cas))
+    counts = np.where(kind == READ, outcome == OK, (outcome != FAIL) | is_mismatch)
     events = np.where(kind == READ, operations.complete, operations.invoke)[counts]
     compares = kind[counts] == CAS
     olds: list[Any] = history.list_event_values(events)

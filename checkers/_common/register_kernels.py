@@ -35,12 +35,12 @@ def select_register_operations(
     first_value: Ints,
     second_value: Ints,
     key_count: int,
-    keep_failed_cas: bool,
+    is_mismatch: NDArray[np.bool_],
 ) -> tuple[int, Ints, Bytes, Shorts, Ints, Ints, Ints, Ints, int]:
     """Filter a history down to the operations that a register checker needs, and return them as arrays.
 
-    Failed operations are dropped, and so are reads of unknown outcome. If `keep_failed_cas` is true, failed
-    compare-and-sets are kept.
+    Failed operations are dropped, and so are reads of unknown outcome. The failed compare-and-sets in the
+    mask `is_mismatch` are kept.
 
     `f`, `outcome`, `key`, `invoke` and `complete` are the columns of the history's `Operations`.
     `value_kind`, `first_value` and `second_value` are the columns of its `Values`. `kind_of_f` maps each code
@@ -69,7 +69,7 @@ def select_register_operations(
     total, size, trouble = key_count, 0, NO_ERROR
     for i in range(count):
         what = kind_of_f[f[i]]
-        if outcome[i] == FAIL and what == CAS and keep_failed_cas:
+        if outcome[i] == FAIL and is_mismatch[i]:
             what = FAILED_CAS
         elif outcome[i] == FAIL or (what == READ and outcome[i] != OK):
             continue

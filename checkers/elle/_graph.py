@@ -171,6 +171,7 @@ def add_real_time_edges(
 def add_process_edges(
     process: NDArray[np.int64],
     is_included: NDArray[np.bool_],
+    precedes_next: NDArray[np.bool_],
     process_count: int,
     source: NDArray[np.int32],
     target: NDArray[np.int32],
@@ -179,8 +180,8 @@ def add_process_edges(
     """Add an edge from each transaction to the next transaction of the same client process.
 
     `process` has each transaction's process, from 0 to `process_count - 1`. Only the transactions in the mask
-    `is_included` are linked. The edges are written into `source`, `target` and `edge_type`. Return their
-    number.
+    `is_included` are linked, and edges start only at those in `precedes_next`. The edges are written into
+    `source`, `target` and `edge_type`. Return their number.
     """
     last = np.full(process_count, -1, np.int64)
     edge_count = 0
@@ -191,7 +192,8 @@ def add_process_edges(
         if last[client] >= 0:
             source[edge_count], target[edge_count], edge_type[edge_count] = last[client], t, PROCESS
             edge_count += 1
-        last[client] = t
+        if precedes_next[t]:
+            last[client] = t
     return edge_count
 
 

@@ -86,7 +86,8 @@ def add_process_or_realtime_edges(
     if level == 1:
         process = intern_values(np.zeros(count, np.int32), transactions.process)
         processes = int(process.max(initial=-1)) + 1
-        used = _graph.add_process_edges(process, happened, processes, source, target, edge)
+        precedes = transactions.session == transactions.process
+        used = _graph.add_process_edges(process, happened, precedes, processes, source, target, edge)
     else:
         invoke = np.where(happened, transactions.invoke, -1)
         complete = np.where(transactions.outcome == OK, transactions.complete, -1)  # others may commit later

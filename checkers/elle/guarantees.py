@@ -19,7 +19,7 @@ unfinished transactions are ordinary versions, because isolation is a separate p
 Sources: D. Terry et al., "Session Guarantees for Weakly Consistent Replicated Data", PDIS 1994, section 3; P.
 Viotti and M. Vukolic, "Consistency in Non-Transactional Distributed Storage Systems", ACM Computing Surveys
 49(1), 2016, section 3.3; J. Brzezinski et al., "From Session Causality to Causal Consistency", PDP 2004.
-`checkers.versions.sessions` checks the same guarantees for single-key operations, using real time.
+`checkers.versions.sessions` checks the same guarantees for single-key operations.
 """
 
 from __future__ import annotations
@@ -85,7 +85,7 @@ def find_violations(
     if not len(transactions.kind):
         return {}
     of = transactions.owning_transactions
-    process = intern_values(np.zeros(len(transactions), np.int32), transactions.process)
+    process = intern_values(np.zeros(len(transactions), np.int32), transactions.session)
     observed = history.find_observed_versions()
     writes = (transactions.kind != READ) & history.happened[of]
     place = intern_values(process[of].astype(np.int32), transactions.key)
@@ -136,7 +136,8 @@ def check_guarantees_across_keys(
     model = find_model_implying_guarantees(models)
     transactions = history.transactions
     of = transactions.owning_transactions
-    columns = {name: getattr(transactions, name)[of] for name in ("invoke", "complete", "process")}
+    columns = {name: getattr(transactions, name)[of] for name in ("invoke", "complete")}
+    columns |= {"process": transactions.session[of], "abandoned": ()}  # a transaction's parts stay in order
     outcome = np.where(transactions.outcome == FAIL, INFO, transactions.outcome)[of]
     operations = replace(transactions, begin=np.arange(len(of) + 1), outcome=outcome, **columns)
     lists = bool((transactions.kind == APPEND).any())
@@ -206,8 +207,8 @@ def _build_cross_key_constraints(
     transactions, happened = history.transactions, history.happened
     of = transactions.owning_transactions
     rows = np.flatnonzero(happened[of])
-    rows = rows[np.argsort(transactions.process[of[rows]], kind="stable")]
-    process, writes = transactions.process[of[rows]], transactions.kind[rows] != READ
+    rows = rows[np.argsort(transactions.session[of[rows]], kind="stable")]
+    process, writes = transactions.session[of[rows]], transactions.kind[rows] != READ
     found = []
     if "monotonic-writes" in models:
         wrote, by = rows[writes], process[writes]

@@ -57,6 +57,7 @@ def _split_transactions(history: HistoryWithDependencies) -> Transactions:
         complete=np.repeat(transactions.complete, 2),
         outcome=np.repeat(transactions.outcome, 2),
         process=np.repeat(np.arange(len(transactions)), 2),
+        abandoned=(),
         begin=np.searchsorted(half, np.arange(2 * len(transactions) + 1)),
         kind=transactions.kind[micro],
         key=transactions.key[micro],

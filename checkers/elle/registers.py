@@ -380,7 +380,7 @@ def _partition_into_chains(
     if level == 1:
         from splitbrain.checkers.linearizability._zones import intern_values
 
-        process = intern_values(np.zeros(len(transactions), np.int32), transactions.process)
+        process = intern_values(np.zeros(len(transactions), np.int32), transactions.session)
         return _inference.partition_by_process(process, history.happened, int(process.max(initial=-1)) + 1)
     # An indeterminate transaction has committed by the time that one of its readers completes.
     over = np.where(transactions.outcome == OK, transactions.complete, transactions.event_count)

@@ -22,8 +22,9 @@ from typing import Any, Literal, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
+from splitbrain.checkers._common.clients import find_abandoned_operations
 from splitbrain.checkers._common.values import make_hashable
-from splitbrain.harness.history import OK, BrokenHistory, History
+from splitbrain.harness.history import INFO, OK, BrokenHistory, History
 from splitbrain.harness.history.cells import NONE, Column, Integers, Mask, Pool, find_first
 from splitbrain.harness.history.stored import pause_garbage_collection
 
@@ -62,6 +63,7 @@ class Transactions:
     outcome: NDArray[np.int8]
     """OK, FAIL, INFO or OPEN, as in `harness.history`."""
     process: NDArray[np.int64]
+    """The client of each transaction (`History.client`)."""
     begin: NDArray[np.int64]
     """The micro-operations of transaction t are begin[t]:begin[t + 1]."""
     kind: NDArray[np.int8]
@@ -85,9 +87,19 @@ class Transactions:
     lists: Mapping[int, Sequence[int]] = field(default_factory=dict)
     """The initial elements of each list that has some. They are removed from reads, or replaced by
     LACKS_INITIAL if absent."""
+    abandoned: Sequence[int] = ()
+    """The invocations of the transactions of unknown outcome whose client has continued."""
 
     def __len__(self) -> int:
         return len(self.invoke)
+
+    @property
+    def session(self) -> NDArray[np.int64]:
+        """`process`, with a new number for each abandoned transaction, so that each number is in order."""
+        if not self.abandoned:
+            return self.process
+        new = self.process.max(initial=0) + 1 + self.invoke
+        return np.where(np.isin(self.invoke, self.abandoned), new, self.process)
 
     @property
     def event_count(self) -> int:
@@ -182,13 +194,15 @@ def from_history(history: History) -> Transactions:
     low, high, elements = _extract_lists(values)
     value = values.cells.astype(np.int64, copy=False)
     atoms = _encode_values(values.pool, value, elements)
+    client = history.client[operations.invoke]
     return Transactions(
         source=history.source,
         time=history.time,
         invoke=operations.invoke,
         complete=operations.complete,
         outcome=operations.outcome,
-        process=operations.process,
+        process=client,
+        abandoned=operations.invoke[find_abandoned_operations(client, operations.outcome >= INFO)].tolist(),
         begin=begin,
         kind=kind,
         key=key,

@@ -117,7 +117,7 @@ class _VisibilityGraphs:
         )
 
     def partition_by_client(self) -> TransactionChains:
-        process = intern_values(np.zeros(len(self.transactions), np.int32), self.transactions.process)
+        process = intern_values(np.zeros(len(self.transactions), np.int32), self.transactions.session)
         return _inference.partition_by_process(process, self.happened, int(process.max(initial=-1)) + 1)
 
     def partition_into_single_chain(self) -> TransactionChains:
@@ -336,7 +336,7 @@ def _find_visibility_path(
 ) -> list[CycleStep]:
     """Return a short path of wr and process edges that shows why transaction `observer` must see
     `visible_transaction`."""
-    process, reads = graphs.transactions.process, graphs.seen.reads
+    process, reads = graphs.transactions.session, graphs.seen.reads
     if graphs.sessions and process[visible_transaction] == process[observer]:
         return [CycleStep(visible_transaction, PROCESS, 0)]
     is_link = (reads.writer == visible_transaction) & (reads.reader == observer)

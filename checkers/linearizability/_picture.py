@@ -45,7 +45,7 @@ def to_model_calls(history: History, model: Model, rows: Sequence[int]) -> list[
         invoke, complete = history.ops[int(operations.invoke[row])], int(operations.complete[row])
         crashed = operations.outcome[row] >= INFO
         result = UNKNOWN if crashed else history.ops[complete].value
-        process = int(operations.process[row]) if model.by_process else -1
+        process = int(history.client[invoke.index]) if model.by_process else -1
         made.append(Call(invoke.f, invoke.value, result, process))
     return made
 
@@ -94,7 +94,7 @@ def build_diagram(
         "operations": [
             {
                 "event": start[at],
-                "process": int(operations.process[row]),
+                "process": int(history.client[start[at]]),
                 "text": _format_call(calls[at]),
                 "start": int(time[start[at]]),
                 "finish": None if crashed[at] else int(time[finish[at]]),

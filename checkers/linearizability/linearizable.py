@@ -25,11 +25,13 @@ Semantics
 - A register is initially None, and other objects are empty, free or 0, unless `initial` is given.
   INFER_INITIAL infers the initial value from the history (`checkers._common.initial_values`).
 - `info` and unfinished operations may take effect at any time after their invocation, or never.
-- With `failed_cas="dropped"`, the default, a failed cas is ignored, as in Jepsen. With "observed", the
-  register must have differed from the expected value at some moment during the cas, as in Porcupine.
+- If a cas states a mismatch (`ErrorCode.MISMATCH`), the register must have differed from the expected value
+  at some moment during the cas, unless `_mismatches` excuses it. Any other failed cas is ignored. With
+  `failed_cas="dropped"` all are ignored, as in Jepsen, and with "observed" all count, as in Porcupine.
 - Reported versions (`history.Op.version`) are checked too: each write must create a greater one. On a key
   that `_versioned` leaves to the search, only the values are checked.
-- With `stale_reads`, a register's read may take effect at any time before it completes.
+- With `stale_reads`, a register's read may take effect at any time before it completes. So may a mismatch,
+  which is therefore ignored.
 
 If there are many violations, `checkers.linearizability._ranking` selects the ones to show.
 """
@@ -63,7 +65,7 @@ from splitbrain.checkers._common.register_columns import (
     RegisterOperations,
     to_register_columns,
 )
-from splitbrain.checkers._common.register_kinds import CAS
+from splitbrain.checkers._common.register_kinds import CAS, FAILED_CAS
 from splitbrain.checkers._common.values import INFER_INITIAL
 from splitbrain.checkers.linearizability import _strings as _kv
 from splitbrain.checkers.linearizability._explanation import (
@@ -71,6 +73,7 @@ from splitbrain.checkers.linearizability._explanation import (
     ZoneExplainer,
     build_misplaced_append_evidence,
 )
+from splitbrain.checkers.linearizability._mismatches import drop_excused_mismatches
 from splitbrain.checkers.linearizability._picture import build_diagram
 from splitbrain.checkers.linearizability._ranking import PLAIN, ViolationCandidate, rank_violations
 from splitbrain.checkers.linearizability._register_picture import build_register_diagram
@@ -120,7 +123,7 @@ class Linearizable:
     """
 
     model: str = "cas-register"
-    failed_cas: FailedCas = "dropped"
+    failed_cas: FailedCas = "stated"
     time_limit: float = 60.0
     """The time limit in seconds for all searches together. The other algorithms are not limited."""
     memory_limit: int = 2 << 30
@@ -132,6 +135,8 @@ class Linearizable:
     """Whether writes are known to be durable. An apparently lost write is then reported as a stale read."""
     initial: Any = None
     """The initial value of every object. For registers, it may be a map from key to initial value."""
+    is_generated: bool = False
+    """Whether the operations come from the workload `register`. See `_mismatches`."""
 
     @property
     def name(self) -> str:
@@ -172,7 +177,11 @@ class Linearizable:
     def _build_register_columns(
         self, history: History, initial: Mapping[int, Any] | None = None
     ) -> RegisterOperations:
-        columns = to_register_columns(history, self.failed_cas, initial)
+        if self.failed_cas == "stated" and not self.stale_reads:
+            columns = to_register_columns(history, "stated", initial)
+            return drop_excused_mismatches(history, columns, is_generated=self.is_generated)
+        failed_cas: FailedCas = "dropped" if self.failed_cas == "stated" else self.failed_cas
+        columns = to_register_columns(history, failed_cas, initial)
         return columns.with_stale_reads_allowed() if self.stale_reads else columns
 
     def _check_with_inferred_initial_values(self, history: History) -> Verdict:
@@ -234,6 +243,8 @@ class _SearchTask:
     table: _IntegerEncodedModel | None = None
     initial: Any = None
     """The initial value, if the object is a register."""
+    is_about_mismatch: bool = False
+    """Whether the key is known to be linearizable without its mismatches."""
 
 
 @dataclass(slots=True)
@@ -246,7 +257,9 @@ class _LinearizabilityCheck:
     """One violation for each key that is not linearizable."""
     undecided: dict[str, str] = field(default_factory=dict)
     configurations: int = 0
-    searched: int = 0
+    searched: set[int] = field(default_factory=set)
+    deadline: float | None = None
+    """When all searches must end. The first one sets it."""
     registers: list[RegisterOperations] = field(default_factory=list)
     """The operations that were checked as registers."""
 
@@ -264,6 +277,21 @@ class _LinearizabilityCheck:
 
     def check_registers(self, columns: RegisterOperations) -> Verdict:
         """Check the register operations, and return the verdict.
+
+        Stated mismatches need a search, so they are added last, and only on keys without another violation.
+        """
+        is_stated = (columns.kind == FAILED_CAS) & (self.checker.failed_cas == "stated")
+        self._check_register_operations(columns.select_operations(~is_stated) if is_stated.any() else columns)
+        keys = np.setdiff1d(columns.key[is_stated], [*self.invalid_keys])
+        tasks = _build_search_tasks(columns, keys)
+        tasks = [one for one in tasks if str(self.history.keys[one.key]) not in self.undecided]
+        self._search_remaining_keys([replace(one, is_about_mismatch=True) for one in tasks])
+        is_used = np.zeros(columns.keys, np.bool_)
+        is_used[columns.key] = True
+        return self._build_verdict(len(columns.row), int(np.count_nonzero(is_used)))
+
+    def _check_register_operations(self, columns: RegisterOperations) -> None:
+        """Record the violations among the register operations.
 
         The linear-time zone algorithm runs first, then the check of reported versions. The general search
         gets the keys that remain undecided.
@@ -301,9 +329,6 @@ class _LinearizabilityCheck:
                     last = max(int(columns.start[at]) for at in shown[key] if at >= 0)
                     self._record_violation(key, last, partial(build_version_evidence, key))
         self._search_remaining_keys(_build_search_tasks(columns, np.flatnonzero(general & sound)))
-        is_used = np.zeros(columns.keys, np.bool_)
-        is_used[columns.key] = True
-        return self._build_verdict(len(columns.row), int(np.count_nonzero(is_used)))
 
     def _check_by_zones(
         self, columns: RegisterOperations, value_strings: Sequence[str] | None = None
@@ -447,7 +472,7 @@ class _LinearizabilityCheck:
 
         workers = min(len(tasks), os.cpu_count() or 1)
         memory_bytes_max = self.checker.memory_limit // workers
-        end = read_checker_clock() + self.checker.time_limit
+        end = self.deadline = self.deadline or read_checker_clock() + self.checker.time_limit
         tasks = sorted(tasks, key=lambda one: len(one.rows))
         small = sum(len(one.rows) <= _SMALL_KEY_OPERATIONS for one in tasks)
 
@@ -474,7 +499,7 @@ class _LinearizabilityCheck:
             self._record_search_result(one, problem, result)
 
     def _record_search_result(self, task: _SearchTask, problem: SearchProblem, result: SearchResult) -> None:
-        self.searched += 1
+        self.searched.add(task.key)
         self.configurations += result.configurations
         if result.verdict == "not linearizable":
             from splitbrain.checkers.linearizability import _repeated
@@ -556,7 +581,9 @@ class _LinearizabilityCheck:
             )
         else:
             summary = f"Linearizable: {scope} fit one sequential order."
-            if (ignored := len(self.history.operations) - operation_count) > 0:
+            if (ignored := len(self.history.operations) - operation_count) == 1:
+                summary += " The other one was rejected, or was a read without a response."
+            elif ignored:
                 summary += f" The other {ignored} were rejected, or were reads without a response."
         return Verdict(
             checker=self.checker.name,
@@ -570,8 +597,8 @@ class _LinearizabilityCheck:
                 "keys invalid": len(self.violations),
                 **({"offending operations": offending} if len(offending) > 1 else {}),
                 "keys undecided": self.undecided,
-                "keys by zones": key_count - self.searched,
-                "keys by search": self.searched,
+                "keys by zones": key_count - len(self.searched),
+                "keys by search": len(self.searched),
                 "configurations": self.configurations,
                 "failed cas": self.checker.failed_cas,
             },
@@ -637,7 +664,7 @@ class _IntegerEncodedModel:
         self.class_of = np.empty(len(rows), np.int64)
         for i, argument in enumerate(history.arguments(self.operations)):
             result = UNKNOWN if crashed[i] else results[i]
-            process = int(self.operations.process[i]) if model.by_process else -1
+            process = int(history.client[self.operations.invoke[i]]) if model.by_process else -1
             token = f"{fs[i]} {argument!r} {result!r} {process}"
             if token not in class_ids:
                 class_ids[token] = len(self.classes)
@@ -708,9 +735,10 @@ def _build_search_evidence(
     else:
         made = build_diagram(history, task.table.model, shown, why)
         drawn = {} if made is None else {"picture": made}
+    headline = "Wrong mismatch of a compare-and-set" if task.is_about_mismatch else "No order explains it"
     return Evidence(
         kind="no-order",
-        summary=f"No order explains it{where}: {why}",
+        summary=f"{headline}{where}: {why}",
         operations=describe.list_event_indices(history, shown),
         accused=int(history.operations.invoke[stuck]),
         key=name,

@@ -60,7 +60,7 @@ class Call:
     result: Any
     """The value of the operation's completion, or UNKNOWN if the operation crashed."""
     process: int = -1
-    """The process that ran the operation, if the model sets `by_process`. Otherwise -1."""
+    """The client that ran the operation (`Op.client`), if the model sets `by_process`. Otherwise -1."""
 
     def may_have_returned(self, value: Any) -> bool:
         """Return whether the call may have returned `value`: its result equals `value`, or is UNKNOWN."""

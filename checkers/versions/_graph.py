@@ -287,8 +287,10 @@ def build_session_edges(
 class WriteIndex(NamedTuple):
     """An index of the writes by session and key."""
 
+    client: Column
+    """The client of each operation."""
     session: Column
-    """The session of each operation."""
+    """The same, except that a write which its client has abandoned is a session of its own."""
     position: Column
     """For each write, its position among the writes of its session."""
     place: Column
@@ -323,13 +325,14 @@ def build_causal_edges(
     """
     key, observed, written = operations.key, operations.observed, operations.written
     start, finish, horizon = operations.start, operations.finish, operations.horizon
-    session, position, place, place_rows, place_begin, key_places, key_begin, kept = writes
+    client, session, position, place, place_rows, place_begin, key_places, key_begin, kept = writes
     writer, since, by = order.writer, order.since, order.by
     sessions = session.max() + 1
     clock = np.zeros((sessions, sessions), np.int32)  # how many writes of each session each has seen
     through = np.full((sessions, sessions), -1, np.int64)  # the operation that last showed it more of them
     clocks = np.zeros((kept.max() + 1 if causal else 0, sessions), np.int32)  # of the past of each version
     complete = np.zeros(len(clocks), np.bool_)
+    earlier_writes = np.zeros(len(session), np.int32)  # of each operation's client
     session_of_place = np.full(len(place_begin) - 1, -1, np.int64)
     for i in range(len(place)):
         session_of_place[place[i]] = session[i]
@@ -345,7 +348,9 @@ def build_causal_edges(
         for i, is_end in ((opens[event], False), (closes[event], True)):
             if i < 0:
                 continue
-            s = session[i]
+            s = client[i]
+            if not is_end:
+                earlier_writes[i] = clock[s, s]
             if is_end and observes[i] and writer[observed[i]] >= 0:
                 author = writer[observed[i]]
                 t = session[author]
@@ -359,6 +364,8 @@ def build_causal_edges(
                             clock[s, other], through[s, other] = seen[other], i
                 if position[author] + 1 > clock[s, t]:
                     clock[s, t], through[s, t] = position[author] + 1, i
+                if earlier_writes[author] > clock[s, client[author]]:
+                    clock[s, client[author]], through[s, client[author]] = earlier_writes[author], i
             if not is_end and written[i] >= 0 and causal and kept[written[i]] >= 0:
                 clocks[kept[written[i]]] = clock[s]
             version = (observed[i] if observes[i] else -1) if is_end else written[i]

@@ -31,9 +31,9 @@ from splitbrain.checkers._common.values import INFER_INITIAL
 from splitbrain.checkers.versions._columns import VersionOrder
 from splitbrain.harness.history import OK, History
 
-Writes = Literal["linearizable", "unordered"]
-"""Whether rule 2 holds. If not, only numbers and compare-and-sets order the versions after the initial
-one."""
+Writes = Literal["linearizable", "by-session", "unordered"]
+"""Rule 2 holds only for "linearizable". Otherwise numbers and compare-and-sets order the versions after the
+initial one. With "by-session", a write also follows what its session wrote or read on that key."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,9 +97,8 @@ class VersionHistory:
 def infer_versions(history: History, writes: Writes = "linearizable", initial: Any = None) -> VersionHistory:
     """Work out when each version of each register was written and overwritten.
 
-    If `writes` is "unordered", real time is not used to order the writes. `initial` is the registers' initial
-    value, or INFER_INITIAL to infer it from the history. Raises NotARegister if the history is not one of
-    registers.
+    Real time orders the writes only if `writes` is "linearizable". `initial` is the registers' initial value,
+    or INFER_INITIAL to infer it from the history. Raises NotARegister if the history is not one of registers.
     """
     from splitbrain.checkers.versions import _order
 
@@ -120,7 +119,7 @@ def infer_versions(history: History, writes: Writes = "linearizable", initial: A
     key[columns.observed[columns.observed >= 0]] = columns.key[columns.observed >= 0]
     key[: columns.keys] = np.arange(columns.keys)
     happened = by < columns.horizon
-    if writes == "unordered":
+    if writes != "linearizable":
         by = np.where(np.arange(columns.values) < columns.keys, -1, columns.horizon)
     number = _collect_version_numbers(columns, number_of_row, repeated)
     numbered = np.flatnonzero(number >= 0)

@@ -1,7 +1,7 @@
 """Checks session guarantees: what a client can rely on from one of its operations to the next.
 
 Verifies
-    the guarantees in `promised` for each session, which is one process (D. Terry et al., "Session Guarantees
+    the guarantees in `promised` for each session, which is one client (D. Terry et al., "Session Guarantees
     for Weakly Consistent Replicated Data", PDIS 1994, section 3):
     - *read-your-writes*: a read is not older than the session's earlier writes;
     - *monotonic-reads*: a read is not older than the session's earlier reads;
@@ -15,10 +15,8 @@ Verifies
 
 Does not verify
     freshness or transactions. A key on which a value was written twice makes the verdict unknown, unless the
-    system reports versions. Concurrent writes without versions are unordered, and whatever some order
-    explains is not a violation. On a single key with linearizable writes, real time already implies
-    monotonic-writes and writes-follow-reads, so only versions or a cas can contradict them. Across keys, pram
-    and causal cover them.
+    system reports versions. Sessions, reads, versions and compare-and-sets order the writes. The clock does
+    so only with `writes="linearizable"`. Whatever some order explains is not a violation.
 
 Algorithm and source
     Each guarantee adds edges (`_graph`) to the known order of versions (`_versions`). It can hold iff there
@@ -29,9 +27,9 @@ Complexity
     O(n log n) for n operations. For s sessions, of which w write the same key, pram and causal take
     O(n (s + w log n)) time. pram needs O(s^2) memory and causal O(n s), up to a limit.
 
-A session is a process rather than a client thread. After an indeterminate operation, the thread continues as
-a new process with a new connection, and systems give their guarantees per connection. A session cannot rely
-on an indeterminate write.
+A session is a `History.client`. In a run, a thread continues as a new client after an indeterminate
+operation, because systems give their guarantees per connection. A session that continues cannot rely on its
+indeterminate write.
 """
 
 from __future__ import annotations
@@ -44,6 +42,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 from numpy.typing import NDArray
 
+from splitbrain.checkers._common.clients import find_abandoned_operations
 from splitbrain.checkers._common.findings import select_examples
 from splitbrain.checkers._common.initial_values import annotate_with_initial_values
 from splitbrain.checkers._common.register_columns import NotARegister
@@ -81,7 +80,7 @@ class Sessions:
     """Checker of session guarantees. `promised` has the names, from `GUARANTEES`, that must hold."""
 
     promised: Sequence[str] = SINGLE
-    writes: Writes = "linearizable"
+    writes: Writes = "by-session"
     initial: Any = None
     """The registers' initial value, a map from key to initial value, or INFER_INITIAL to infer it from the
     history."""
@@ -130,8 +129,8 @@ class _SessionCheck:
         self.checker = checker
         self.versions = versions
         self.describer = VersionDescriber(versions)
-        process = versions.history.operations.process[versions.registers.row]
-        self.session = np.unique(process, return_inverse=True)[1].astype(np.int64)
+        client = versions.history.client[versions.registers.start]
+        self.session = np.unique(client, return_inverse=True)[1].astype(np.int64)
         self.seen = build_operation_version_columns(self.session, versions)
         self.broken: dict[str, int] = {}
         self.evidence: dict[str, list[Evidence]] = {}
@@ -160,7 +159,8 @@ class _SessionCheck:
                     for at in behind[:EVIDENCE_MAX].tolist()
                 ]
         self._record_version_order_cycles()
-        counts = [int(checked_counts[code]) for code in (0, 1, 2, 3, -1, -1)]
+        reads_with_past = int(max(checked_counts[0], checked_counts[-1]))  # after a write, or after a read
+        counts = [*checked_counts[: len(SINGLE)].tolist(), reads_with_past, reads_with_past]
         return self._build_verdict(dict(zip(GUARANTEES, counts, strict=True)))
 
     # --- What the guarantees demand together ---------------------------------------------------------------
@@ -174,6 +174,14 @@ class _SessionCheck:
         if cycle := base_graph.find_short_cycle():
             self._record_cycle("version order", cycle)
             return
+        for name in SINGLE[2:] if self.checker.writes == "by-session" else ():
+            base_graph = self._build_graph_with_guarantees(base_graph, [name])
+            if cycle := base_graph.find_short_cycle():
+                if name not in self.checker.promised:
+                    self._record_cycle("version order", cycle)
+                elif not self.broken[name]:
+                    self._record_cycle(name, cycle)
+                return
         open_ = [name for name in self.checker.promised if not self.broken.get(name)]
         if not self._build_graph_with_guarantees(base_graph, open_).find_short_cycle():
             return
@@ -193,15 +201,16 @@ class _SessionCheck:
         usable = ~versions.repeated[columns.key]
         reads = np.where(seen.observes & usable, columns.observed, -1)
         writes = np.where(seen.writes & usable, columns.written, -1)
+        acknowledged = np.where(columns.finish < columns.horizon, writes, -1)
         single = set(guarantees) & set(SINGLE)
         single |= set(SINGLE[:3]) if "pram" in guarantees else set()
         single |= set(SINGLE) if "causal" in guarantees else set()
         rows = np.lexsort((columns.start, seen.place))
         graph = base_graph.copy()
         for name, imposed_version, constrained_version in (
-            ("read-your-writes", writes, reads),
+            ("read-your-writes", acknowledged, reads),
             ("monotonic-reads", reads, reads),
-            ("monotonic-writes", writes, writes),
+            ("monotonic-writes", acknowledged, writes),
             ("writes-follow-reads", reads, writes),
         ):
             if name in single:
@@ -229,7 +238,9 @@ class _SessionCheck:
         observes, writes = seen.observes & usable, (columns.written >= 0) & usable
         written = np.where(writes, columns.written, -1)
         shown = np.unique(columns.observed[(columns.observed >= 0) & usable])
-        sessions = int(self.session.max()) + 1
+        is_abandoned = find_abandoned_operations(self.session, writes & (columns.finish == columns.horizon))
+        sequence = np.where(is_abandoned, self.session.max() + np.cumsum(is_abandoned), self.session)
+        sessions = int(sequence.max()) + 1
         if (2 * sessions + len(shown)) * sessions > CLOCK_ENTRIES_MAX:
             self.doubts.append(f"pram and causal are not judged: {sessions} sessions are too many")
             return {}
@@ -237,11 +248,11 @@ class _SessionCheck:
         kept[shown] = np.arange(len(shown))
 
         rows = np.flatnonzero(writes)
-        rows = rows[np.lexsort((columns.start[rows], self.session[rows]))]
+        rows = rows[np.lexsort((columns.start[rows], sequence[rows]))]
         position = np.zeros(len(columns.row), np.int64)
-        first = np.searchsorted(self.session[rows], self.session[rows])
+        first = np.searchsorted(sequence[rows], sequence[rows])
         position[rows] = np.arange(len(rows)) - first
-        place = assign_ids_to_distinct_pairs(self.session, np.where(writes, columns.key, -1))
+        place = assign_ids_to_distinct_pairs(sequence, np.where(writes, columns.key, -1))
         place_rows = rows[np.lexsort((columns.start[rows], place[rows]))]
         places = int(place.max()) + 1
         key_of_place = np.zeros(places, np.int64)
@@ -250,7 +261,7 @@ class _SessionCheck:
         place_begin = np.searchsorted(place[place_rows], np.arange(places + 1))
         key_begin = np.searchsorted(key_of_place[key_places], np.arange(columns.keys + 1))
         where = WriteIndex(
-            self.session, position, place, place_rows, place_begin, key_places, key_begin, kept
+            self.session, sequence, position, place, place_rows, place_begin, key_places, key_begin, kept
         )
         operations = columns.arrays._replace(written=written)
         return {

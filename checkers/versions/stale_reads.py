@@ -1,10 +1,10 @@
 """Checks registers whose reads may be stale, and reports whether any read was.
 
 Verifies
-    consistent prefix: writes and compare-and-sets are linearizable, and each read returns a value that the
-    register held at some moment before the read ended. With `seconds`, no read is certainly staler than that.
-    A system whose nodes serve reads from local state promises this. The verdict is `invalid` if the promise
-    was broken, and `allowed`, with evidence, if it was kept but some read was stale.
+    consistent prefix: writes and successful compare-and-sets are linearizable, and each read returns a value
+    that the register held at some moment before the read ended. With `seconds`, no read is certainly staler
+    than that. A system whose nodes serve reads from local state promises this. The verdict is `invalid` if
+    the promise was broken, and `allowed`, with evidence, if it was kept but some read was stale.
 
 Does not verify
     monotonic reads or read-your-writes; `sessions` does. If no read was stale, the verdict is `valid`. The
@@ -66,12 +66,12 @@ class StaleReads:
             bounded = Staleness(self.seconds, initial=initial).check(history)
             if bounded.valid != "valid":
                 return msgspec.structs.replace(bounded, checker=self.name)
-        found = Linearizable(writes_last=True, initial=self.initial).check(history)
+        found = Linearizable(failed_cas="dropped", writes_last=True, initial=self.initial).check(history)
         if found.valid == "unknown":
             return found
         if found.valid == "invalid" and first != dict(found.details.get("initial", ())):
             # Only with stale reads allowed can a late read reveal the initial value.
-            found = Linearizable(writes_last=True, initial=first).check(history)
+            found = Linearizable(failed_cas="dropped", writes_last=True, initial=first).check(history)
         forced_reads = find_forced_stale_reads(history, self.servers, self.nodes)
         fresh = found.valid == "valid"
         validity: Validity = found.valid

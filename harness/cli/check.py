@@ -54,10 +54,10 @@ def add_check_command(commands: Any) -> None:
     )
     check.add_argument(
         "--failed-cas",
-        choices=("dropped", "observed"),
-        default="dropped",
-        help="the meaning of a failed compare-and-set: no information (dropped), or that the register had "
-        "a different value (observed) (default: dropped)",
+        choices=("stated", "dropped", "observed"),
+        default="stated",
+        help="which failed compare-and-sets have seen another value: those that report a mismatch (stated, "
+        "the default), none (dropped) or all (observed)",
     )
     check.add_argument(
         "--initial",
@@ -280,24 +280,20 @@ def _build_checker(
                 f"--initial={options.initial[:80]}: neither EDN nor JSON: {error.why}"
             ) from error
     checker: Checker | None = build_checker_by_name(name, options.elle_command, initial)
-    by_process = False
     if checker is None:
         model = build_model_by_name(name)
-        by_process = model.by_process
         if options.initial is not None:
             try:
                 model.with_initial_value(initial)
             except ValueError as error:
                 raise ValueError(f"--initial={options.initial}: {name}: {error}") from error
-        checker = Linearizable(name, options.failed_cas, initial=initial)
+        checker = Linearizable(name, options.failed_cas, initial=initial, is_generated=is_own_run)
     elif options.initial is not None:
         try:
             validate_initial_option(name, initial)
         except ValueError as error:
             raise ValueError(f"--initial={options.initial}: {error}") from error
-    return AbsentResultWrapper(
-        TiedTimestampWrapper(checker), tolerates_polls=name == "kafka", by_process=by_process
-    )
+    return AbsentResultWrapper(TiedTimestampWrapper(checker), tolerates_polls=name == "kafka")
 
 
 def _list_supported_operations(model: str) -> Collection[str]:
@@ -376,6 +372,8 @@ def _check_run_or_history(path: Path, options: argparse.Namespace, *, untrusted:
     for warning in history.warnings:
         print_error(warning)
     if uses_model:
+        if is_own_run and options.failed_cas == "stated" and not _judges_mismatches(path):
+            options = argparse.Namespace(**vars(options) | {"failed_cas": "dropped"})
         default = _choose_default_model(history) if options.initial is None else _DEFAULT_MODEL
         results = check_history_and_decide_outcome(
             history, [_build_checker(options, default, is_own_run=is_own_run)], []
@@ -411,6 +409,13 @@ def _check_run_or_history(path: Path, options: argparse.Namespace, *, untrusted:
         is_unknown = results.outcome == "unknown"
         return _Checked(results, _suggest_model(history, options.model or default) if is_unknown else None)
     return _check_stored_run(path, history, untrusted=untrusted, own_code_only=not options.trust)
+
+
+def _judges_mismatches(run: Path) -> bool:
+    from splitbrain.harness import store
+
+    judging = store.read_test_record(run).judging
+    return judging is not None and judging.judges_mismatches
 
 
 def _check_stored_run(path: Path, history: History, *, untrusted: bool, own_code_only: bool) -> _Checked:

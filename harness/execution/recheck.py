@@ -92,7 +92,7 @@ def _upgrade_legacy_test_record(record: TestRecord, results: Results | None, unt
         test, registry.create_world(record.world)
     )
     judging = assembly.collect_verdict_settings(test)
-    judging.collects_evidence = judging.judges_convergence = False
+    judging.collects_evidence = judging.judges_convergence = judging.judges_mismatches = False
     if results is not None:
         verdicts = {verdict.checker: verdict.valid for verdict in results.verdicts}
         if said.replicated and "replicas" not in verdicts:

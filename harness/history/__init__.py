@@ -6,7 +6,8 @@ Rules
    same process completes it. An `ok` operation took effect, and a `fail` operation did not. An `info`
    operation is indeterminate: it may take effect at any later time, or never.
 2. A client process runs one operation at a time, and none after an `info`. Its worker continues under a new
-   process number (process + concurrency), as in Jepsen.
+   process number (process + concurrency), as in Jepsen, and is a new client. In a file or a script, the same
+   client may continue: its new process has a `first_process`, and `History.client` stays the same.
 3. The nemesis is the process "nemesis". Both events of its operations are `info`, and have the same
    `fault_id`.
 4. The order of the indices is the real-time order. One thread records an `invoke` before the request is sent,

@@ -45,6 +45,8 @@ class EventColumns:
     fs: list[str]
     keys: list[int | str | None]
     nodes: list[str | None]
+    client: NDArray[np.int64] | None = None
+    """`History.client`, if it is known without the events and differs from `process`."""
 
     def __len__(self) -> int:
         return len(self.time)

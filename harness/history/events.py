@@ -14,9 +14,9 @@ Rules
    or an error if the file's other operations are no transactions.
 6. Values are the `[key value]` tuples of jepsen.independent if `keyed` says so, or if reads are invoked with
    `[key nil]` and all other values are pairs. A cas may also be `[key old new]`.
-7. A process that continues after an `info` gets a new number.
-8. A cas or an acquire that ends `ok` with `false` has failed. For a write, `false` may mean "refused" or "no
-   previous value", so it becomes `info`.
+7. A process that continues after an `info` gets a new number, and stays the same client (`History.client`).
+8. A cas or an acquire that ends `ok` with `false` has failed, and the cas has stated a mismatch. For a write,
+   `false` may mean "refused" or "no previous value", so it becomes `info`.
 9. For a register, a deletion is a write of nothing. `harness.history.results` interprets other results, and
    `harness.history.absent_results` those that are not recorded.
 
@@ -30,6 +30,7 @@ from typing import Any
 
 import numpy as np
 
+from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.history import NEMESIS, History, edn, operations, words
 from splitbrain.harness.history.absent_results import mark_absent_results
 from splitbrain.harness.history.cells import (
@@ -190,6 +191,7 @@ def _build_table(fields: FieldRoles) -> EventTable:
         lacks_result=_find_events_without_value(fields, f, type_, warnings),
         codes=_read_error_codes(fields, type_),
         fault_ids=_read_fault_ids(fields, type_),
+        first_processes=_read_first_processes(fields),
     )
     is_cas, is_false = f.is_in("cas"), table.value.is_in(False)
     if not (is_cas & is_false & type_.is_in("invoke")).any():  # then false is a result, and no half
@@ -254,6 +256,13 @@ def _read_fault_ids(fields: FieldRoles, types: Column) -> dict[int, int | str]:
             fields.unused.remove(name)
             return dict(zip(rows.tolist(), column[rows], strict=True))
     return {}
+
+
+def _read_first_processes(fields: FieldRoles) -> Column | None:
+    for name in fields.find_unassigned_fields("firstprocess"):
+        fields.unused.remove(name)
+        return fields.read_raw_column(name)
+    return None
 
 
 def _read_event_types(fields: FieldRoles) -> Column:
@@ -425,6 +434,9 @@ def _renumber_crashed_processes(table: EventTable, previous: Integers) -> None:
     That operation stays open, and a process may have only one open operation.
     """
     process, is_info = table.process.cells, table.type.is_in("info")
+    if table.first_processes is not None:
+        first = table.first_processes[table.source]
+        table.client = np.maximum(np.where(first.is_natural(), first.cells, process), -1, dtype=np.int64)
     if not is_info.any():
         return
     continues = table.type.is_in("invoke") & (previous >= 0) & is_info.take(previous)
@@ -435,9 +447,11 @@ def _renumber_crashed_processes(table: EventTable, previous: Integers) -> None:
         starts = np.flatnonzero(((previous < 0) | continues)[order])
         numbers[order] = numbers[order[starts]].repeat(np.diff(starts, append=len(order)))
         table.process.cells = numbers
+        if table.client is None:
+            table.client = np.maximum(process, -1, dtype=np.int64)
         table.warn(
             f"processes continue after operations of unknown outcome ({count}), which may still take effect: "
-            f"they get new process numbers, from {free} on"
+            f"they stay the same clients, and get new process numbers, from {free} on"
         )
 
 
@@ -576,6 +590,10 @@ def _reclassify_refused_operations(table: EventTable, invocation_positions: Inte
     rows = np.flatnonzero(is_false & table.type.is_in("ok"))
     rows = rows[(invocation_positions[rows] < 0) | ~is_false[invocation_positions[rows]]]
     table.type[rows[table.f[rows].is_in(*TRIES)]] = "fail"
+    is_mismatch = table.error.is_in(ErrorCode.MISMATCH, f":{ErrorCode.MISMATCH}") & table.type.is_in("fail")
+    is_mismatch[rows] = ~table.error[rows].test(bool)  # Go returns false beside any error
+    for source in table.source[is_mismatch & table.f.is_in("cas")].tolist():
+        table.codes.setdefault(source, (ErrorCode.MISMATCH, None))
     if len(unknown := rows[table.f[rows].is_in(*AMBIGUOUS_IF_FALSE)]):
         table.type[unknown] = "info"
         table.warn(f"{len(unknown)} writes ended as ok, and with false: whether they happened is unknown")

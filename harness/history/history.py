@@ -24,6 +24,7 @@ from splitbrain.harness.history.columns import (
     Values,
     build_columns,
     build_value_columns,
+    encode_process,
 )
 from splitbrain.harness.history.op import (
     INFO,
@@ -202,7 +203,7 @@ class History:
         place = np.empty_like(order)
         place[order] = np.arange(len(order))
         rows, partner, old = _ReorderedEvents(self.ops, order), self._partner[order], self._events
-        names = ("time", "type", "process", "f", "key", "node", "version")
+        names = ("time", "type", "process", "f", "key", "node", "version", "client")
         events = EventData(
             list(rows) if isinstance(self.ops, list) else rows,
             replace(old.columns, **{name: getattr(self, name)[order] for name in names}),
@@ -226,6 +227,21 @@ class History:
     def values(self) -> Values:
         """The events' values, encoded as numpy columns. See `Values` for the encoding."""
         return self._events.values or build_value_columns([op.value for op in self.ops])
+
+    @cached_property
+    def client(self) -> NDArray[np.int64]:
+        """The `Op.client` of each event. Locks and sessions belong to a client, and not to a process."""
+        if (client := self._events.columns.client) is not None:
+            return client
+        if isinstance(self.ops, list) and any(op.first_process is not None for op in self.ops):
+            return np.array([encode_process(op.client) for op in self.ops], np.int64)
+        return self.process
+
+    def list_error_codes(self, events: NDArray[np.int64]) -> list[str | None]:
+        """Return the `Op.error_code` of the events with these indices."""
+        if isinstance(self.ops, stored.LazyEvents):
+            return self.ops.list_error_codes(events)
+        return [self.ops[at].error_code for at in events.tolist()]
 
     @cached_property
     def operations(self) -> Operations:

@@ -14,8 +14,9 @@ from splitbrain.harness.errors import ErrorCode
 if TYPE_CHECKING:
     _Code = str | None
     _Status = int | str | None
+    _Process = int | None
 else:  # other programs' histories may have fields of these names, with values of any type
-    _Code = _Status = Any
+    _Code = _Status = _Process = Any
 
 OpType = Literal["invoke", "ok", "fail", "info"]
 NEMESIS = "nemesis"
@@ -77,6 +78,13 @@ class Op(msgspec.Struct, gc=False, omit_defaults=True):
     ends every fault of its kind."""
     answerer: _Code = None
     """The node that answered, if `node` redirected a system file's client."""
+    first_process: _Process = None
+    """The client's first process, if the client continues under a new number after an "info"."""
+
+    @property
+    def client(self) -> int | str:
+        """The client's identity, which outlasts an operation of unknown outcome."""
+        return self.first_process if isinstance(self.first_process, int) else self.process
 
     @property
     def error_code(self) -> str | None:

@@ -5,8 +5,9 @@ Rules
 1. An operation lasts from its start to its end, both included, as in Porcupine.
 2. An operation without an end has an unknown outcome. So has one with an error but no type: an error does
    not prove that it had no effect. The type `ok` beside an error is kept, with a warning.
-3. A `cas` with `ok: false` failed. For other functions the outcome is then unknown. Go writes that field even
-   where it is unused, so in an `Output` it counts only if it is true for some call of the function.
+3. A `cas` with `ok: false` failed, and without an error that is a mismatch. For other functions the outcome
+   is then unknown. Go writes that field even where it is unused, so in an `Output` it counts only if it is
+   true for some call of the function.
 4. Porcupine's `ClientId` is optional. Operations of one client that overlap go to separate processes.
 """
 
@@ -18,6 +19,7 @@ from typing import Any
 
 import numpy as np
 
+from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.history import NEMESIS, edn, words
 from splitbrain.harness.history.cells import (
     Column,
@@ -208,6 +210,9 @@ def build_event_table(fields: FieldRoles) -> EventTable:
     ok = _read_flags(fields, "ok")
     outcome = _determine_outcomes(fields, f, end, error, ok, missing, warnings)
     arguments, results, given_results, lacks_result = _extract_arguments_and_results(fields, f, found)
+    is_mismatch = f.is_in("cas") & ok.is_in(False) & error.is_in(None) & outcome.is_in("fail")
+    if is_mismatch.any():
+        is_mismatch &= ~fields.read_column("type").map(fields.parse_event_type).is_in("fail")  # a bare `fail`
     end = end.replace(end.is_in(None), start)
     order, ties = sort_and_find_ties(start.cells)
     tied = order[ties]
@@ -239,6 +244,7 @@ def build_event_table(fields: FieldRoles) -> EventTable:
         is_stated=ok.is_in(True) | fields.has_role("type"),
         lacks_result=lacks_result,
         results=given_results,
+        codes=dict.fromkeys(np.flatnonzero(is_mismatch).tolist(), (ErrorCode.MISMATCH, None)),
     )
 
 

@@ -3,7 +3,7 @@
 Rules
 -----
 1. `--type` and `--missing` decide first. Otherwise, a word that a client wrote is a value.
-2. An error in place of a result makes the outcome unknown. A read whose record says `ok` keeps its result.
+2. An error in place of a result makes the outcome unknown, even if the record says `ok`.
 3. An update succeeded if its record says `ok`, or if its result is understood: none, a word such as "OK", a
    written value or a version. Any other result is refused.
 4. A custom model interprets results itself, except those of writes in records of whole operations, which
@@ -257,7 +257,7 @@ class _Interpreter:
         elif self._is_nothing(result) or (result == "" and self._has_deletions):
             table.value[rows] = nothing
             self._assume("no client wrote are read as missing (see --missing)", result)
-        elif not table.is_stated[table.source[at]] and words.is_failure(result):
+        elif words.is_failure(result):
             self._set_unknown(rows, result)
 
     def _starts_with_written_text(self, text: str) -> bool:

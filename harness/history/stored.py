@@ -125,6 +125,9 @@ class LazyEvents(Sequence[Op]):
         for first in range(0, len(self), _BLOCK_ROWS):
             yield self._read_range(first, min(first + _BLOCK_ROWS, len(self)))
 
+    def list_error_codes(self, events: NDArray[np.int64]) -> list[str | None]:
+        return [self[at].error_code for at in events.tolist()]
+
     def _load_all(self) -> list[Op]:
         if self._all is None:
             with pause_garbage_collection():
@@ -144,6 +147,13 @@ class LazyEventList(LazyEvents):
 
     def __len__(self) -> int:
         return len(self._start) - 1
+
+    def list_error_codes(self, events: NDArray[np.int64]) -> list[str | None]:
+        if self._all is not None or len(events) < _SINGLE_ROWS_MAX:
+            return super().list_error_codes(events)
+        data = self._path.read_bytes()  # decoding every event would take longer than the check
+        spans = zip(self._start[events].tolist(), self._start[events + 1].tolist(), strict=True)
+        return [decode(data[begin:end]).error_code for begin, end in spans]
 
     def _read_range(self, first: int, last: int) -> list[Op]:
         begin, end = int(self._start[first]), int(self._start[last])

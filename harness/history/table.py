@@ -85,6 +85,10 @@ class EventTable:
     """The code and the status of the error, for each record that has one."""
     fault_ids: dict[int, int | str] = field(default_factory=dict)
     """The `Op.fault_id` of each record that has one."""
+    first_processes: Column | None = None
+    """The `Op.first_process` of each record, if the file has that field."""
+    client: NDArray[np.int64] | None = None
+    """`History.client`, if it differs from `process`. It is set once the events have their final order."""
 
     def __len__(self) -> int:
         return len(self.line)

@@ -41,6 +41,7 @@ def build_event_data(table: EventTable) -> EventData:
         fs=fs,
         keys=keys,
         nodes=nodes,
+        client=table.client,
     )
     rows = _TableEvents(table)
     if len(table) < LAZY_EVENTS:
@@ -78,6 +79,10 @@ class _TableEvents(LazyEvents):
     def __len__(self) -> int:
         return len(self._table)
 
+    def list_error_codes(self, events: NDArray[np.int64]) -> list[str | None]:
+        codes = {source: code for source, (code, _) in self._table.codes.items()}
+        return [*map(codes.get, self._table.source[events].tolist())]
+
     def _read_range(self, first: int, last: int) -> list[Op]:
         table = self._table
         names = ("time", "type", "process", "f", "key", "value", "error", "node", "version")
@@ -87,4 +92,8 @@ class _TableEvents(LazyEvents):
                 ops[at].code, ops[at].status = table.codes[source]
         for at in np.flatnonzero(self._has_fault_id[first:last]).tolist():
             ops[at].fault_id = table.fault_ids[int(table.source[first + at])]
+        if table.client is not None:
+            client = table.client[first:last]
+            for at in np.flatnonzero((client >= 0) & (client != table.process.cells[first:last])).tolist():
+                ops[at].first_process = int(client[at])
         return ops

@@ -24,6 +24,7 @@ _FAILURE = re.compile(
     r"|rejected|denied|aborted|cancell?ed|unknown|indeterminate|econn[a-z]+|eof|connection (?:reset|lost)"
     r"|(?:no|not|not the|wrong) (?:leader|quorum))\b"
 )
+_TIMEOUT = re.compile(r"(?!.*(?:connect|dial|lock|statement)).*(?:timed?out|deadlineexceeded)")
 _WHY_EMPTY = re.compile(
     r"(?<!leader)(?<!host)(?<!getaddrinfoe)notfound|no(?:such)?(?:key|value|rows?|node)|exist(?!ing)|missing|absent"
     r"|empty(?!re)|match|conflict|compar|condition|(?<!un)expected|^cas|^(?:404|409|412)"
@@ -62,6 +63,11 @@ def is_failure(value: object) -> bool:
         and not is_nothing(value)
         and has_error(value)
     )
+
+
+def is_timeout(error: object) -> bool:
+    """Return whether an error says that no response came in time. A connection or a lock is another wait."""
+    return isinstance(error, str) and _TIMEOUT.match(_fold(error)) is not None
 
 
 def is_reason_for_empty_result(message: str) -> bool:

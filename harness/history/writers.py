@@ -52,5 +52,6 @@ def _to_jepsen_event(op: Op) -> dict[str, Any]:
         "code": op.code,
         "status": op.status,
         "fault_id": op.fault_id,
+        "first_process": op.first_process,
     }
     return event | {name: field for name, field in optional.items() if field is not None}

@@ -9,7 +9,7 @@ Rules
 2. A write that a read shows once the loss has settled has survived, and counts as before. For a counter, the
    first such read tells how many additions did.
 3. Until then, a read may or may not show the exposed writes. A read of a set is corrected for just those. Any
-   other read is dropped, unless they cannot have changed its result.
+   other read is dropped, unless they cannot have changed its result. So is the mismatch of a cas.
 """
 
 from __future__ import annotations
@@ -146,9 +146,16 @@ class _Weakening:
             begun = self._began[self._is_exposed & self._overlaps(loss.since_ns, loss.until_ns)]
             since_ns = min(loss.since_ns, begun.min()) if len(begun) else loss.since_ns
             self._unsettled_by[self._is_read & self._overlaps(since_ns, loss.settled_ns)] = number
+            self._withdraw_mismatches(self._overlaps(since_ns, loss.settled_ns))
 
     def drop_reads_before(self, time_ns: float) -> None:
         self._outcome[self._is_read & (self._ended < time_ns)] = FAIL
+        self._withdraw_mismatches(self._ended < time_ns)
+
+    def _withdraw_mismatches(self, where: NDArray[np.bool_]) -> None:
+        for done in (self._results[row] for row in _list_rows(where & (self._rows.outcome == FAIL))):
+            if done.error_code == ErrorCode.MISMATCH:
+                self._ops[done.index] = replace(done, code=ErrorCode.CONFLICT)
 
     def is_counter(self) -> bool:
         values = (self._results[row].value for row in _list_rows(self._is_read))

@@ -89,6 +89,8 @@ class VerdictSettingsRecord(msgspec.Struct, kw_only=True):
     """False if the run's release could not collect such evidence."""
     judges_convergence: bool = True
     """False if the run's release did not wait until replicas that differ could be told from lost writes."""
+    judges_mismatches: bool = True
+    """False if the clients of the run's release could report a mismatch after a stale read."""
 
 
 class CapacityRecord(msgspec.Struct, frozen=True, kw_only=True):

@@ -13,10 +13,11 @@ from splitbrain.checkers.catalogue import build_checker_by_name
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.checkers.linearizability.models import CasRegister, Model, build_model_by_name
 from splitbrain.checkers.script import reveal_requests
+from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.history import NEMESIS, History, Op
 from splitbrain.harness.run.checking import CHECK_TIMEOUT, run_checker_with_timeout
 from splitbrain.harness.test import Checker
-from splitbrain.harness.verdict import UNTESTED, Verdict
+from splitbrain.harness.verdict import Verdict
 
 _WEAKER_REGISTERS = ("sessions", "consistent-prefix", "staleness")
 """The catalogue's checkers of reads and writes. Its others need the operations of their own workloads."""
@@ -80,10 +81,14 @@ def check_requests(
             for op in revealed
         ]
     verdict = run_checker_with_timeout(checker, History(_fill_gaps(revealed)), CHECK_TIMEOUT)
-    # A client that compares versions may return False although the value matched, so that proves nothing.
-    if functions is not None and any(isinstance(op.value, dict) and "mismatch" in op.value for op in events):
-        note = "check() does not judge whether a cas was right to return False: assert that yourself."
-        verdict.details[UNTESTED] = f"{verdict.details.get(UNTESTED, '')} {note}".lstrip()
+    if checker.name == "sessions" and verdict.valid == "invalid":
+        apart = [msgspec.structs.replace(op, first_process=None) for op in revealed]
+        if run_checker_with_timeout(checker, History(_fill_gaps(apart)), CHECK_TIMEOUT).valid != "invalid":
+            summary = (
+                "Not decided: the client reconnected after an error. If that starts a new session, call "
+                f"cluster.client() again. Otherwise this is a violation: {verdict.summary}"
+            )
+            return Verdict(checker=checker.name, valid="unknown", summary=summary)
     return verdict
 
 
@@ -96,8 +101,9 @@ def _parse_texts(value: Any) -> Any:
 
 
 def has_only_written(events: Sequence[Op]) -> bool:
-    """Return whether the successful requests are only such that no result of theirs can break a model."""
-    return all(op.f in ("write", "enqueue") for op in reveal_requests(events) if op.type == "ok")
+    """Return whether the answered requests are only such that no result of theirs can break a model."""
+    answers = (op for op in reveal_requests(events) if op.type == "ok" or op.code == ErrorCode.MISMATCH)
+    return all(op.f in ("write", "enqueue") for op in answers)
 
 
 def _build_checker(model: str | type[Model] | Checker) -> tuple[Checker, Collection[str] | None]:

@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 
 from splitbrain.checkers.script import RequestOperation
-from splitbrain.harness.errors import Disconnected, Indeterminate, Refused
+from splitbrain.harness.errors import Disconnected, ErrorCode, Indeterminate, Refused, get_code_and_status
 from splitbrain.harness.faults.operations import SCRIPT_CALL
 from splitbrain.harness.history import VersionedValue
 from splitbrain.harness.scripted.nemesis import ClusterAction, PendingOperation
@@ -34,6 +34,7 @@ _WITHOUT_RESULT = ("write", "cas", "add", "enqueue")
 class _Connection:
     process: int
     client: Any = None
+    first_process: int | None = None
 
     async def close(self) -> None:
         client, self.client = self.client, None
@@ -91,11 +92,13 @@ class BlockingClient:
                 raise
 
         text = f"{name}({', '.join(map(repr, arguments))})"
-        operation = None if name == "close" else _build_operation(connection.process, name, arguments)
+        operation = None if name == "close" else _build_operation(connection, name, arguments)
         try:
             result = send_request(session, self._node, text, operation, perform)
         except Exception as error:
             if connection.client is None or not isinstance(error, Refused):
+                if connection.first_process is None:
+                    connection.first_process = connection.process
                 connection.process = next(session.processes)  # the old one's request may still take effect
             self._idle.append(connection)
             raise
@@ -103,14 +106,15 @@ class BlockingClient:
         return result
 
 
-def _build_operation(process: int, method: str, arguments: Sequence[Any]) -> RequestOperation:
+def _build_operation(connection: _Connection, method: str, arguments: Sequence[Any]) -> RequestOperation:
     """Return the operation of a client's `method(key, *values)`."""
     values, f = list(arguments), _FUNCTIONS.get(method, method)
     key = copy_as_json(str(values.pop(0))) if values else None
     if method == "apply_to_collection" and values:
         f = str(values.pop(0))
     values = [*map(copy_as_json, values)]
-    return RequestOperation(process, f, key, values[0] if len(values) == 1 else values or None)
+    value = values[0] if len(values) == 1 else values or None
+    return RequestOperation(connection.process, f, key, value, connection.first_process)
 
 
 def copy_as_json(value: Any) -> Any:
@@ -145,7 +149,8 @@ def send_request(
             failure = error
         if failure is not None:
             kind = "fail" if isinstance(failure, Refused) else "info"
-            return {**request, "type": kind, "result": str(failure)}
+            code, _ = get_code_and_status(failure)
+            return {**request, "type": kind, "result": str(failure), **({"code": code} if code else {})}
         shown = f"{result.status} {result.text()}" if isinstance(result, HttpResponse) else repr(result)
         return {**request, "type": "ok", "result": shown[:_SHOWN_MAX], **_describe_result(operation, result)}
 
@@ -160,7 +165,7 @@ def _describe_result(operation: RequestOperation | None, result: Any) -> dict[st
     if operation is None:
         return {}
     if operation.f == "cas" and not result:
-        return {"type": "fail", "mismatch": True}
+        return {"type": "fail", "code": ErrorCode.MISMATCH}
     if operation.f in _WITHOUT_RESULT and (result is None or operation.f != "add"):  # a set's has a result
         return {}
     if isinstance(result, HttpResponse):

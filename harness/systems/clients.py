@@ -57,8 +57,8 @@ class KV(Protocol):
     async def cas(self, key: str, old: Any, new: Any) -> bool:
         """Atomically set the key to `new` if its value is `old`, and return whether the key was set.
 
-        An `old` of None matches a missing key. The method is optional: without it, the workload `register`
-        only reads and writes, and the report says so.
+        False is judged like a read of another value. An `old` of None matches a missing key. The method is
+        optional: without it, the workload `register` only reads and writes, and the report says so.
         """
         ...
 

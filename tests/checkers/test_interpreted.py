@@ -26,7 +26,7 @@ def assert_same_verdict(check):
 
 
 @EXAMPLES
-@given(steps(), st.booleans(), st.booleans(), st.sampled_from(["dropped", "observed"]))
+@given(steps(), st.booleans(), st.booleans(), st.sampled_from(["stated", "dropped", "observed"]))
 def test_registers(choices, unique, cas, failed_cas):
     history = history_from(choices, unique=unique, cas=cas, keys=2)
     assert_same_verdict(lambda: Linearizable("cas-register", failed_cas).check(history))

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from splitbrain.checkers._common.register_columns import FailedCas
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.checkers.set_full import SetFull
 from splitbrain.harness.history.formats import read
@@ -24,9 +25,10 @@ LINEARIZABLE = frozenset(
 )
 
 
+@pytest.mark.parametrize("failed_cas", ["stated", "observed"])
 @pytest.mark.parametrize("number", range(103))
-def test_jepsens_etcd_logs_get_porcupines_verdicts(number: int) -> None:
-    verdict = Linearizable(failed_cas="observed").check(
+def test_jepsens_etcd_logs_get_porcupines_verdicts(number: int, failed_cas: FailedCas) -> None:
+    verdict = Linearizable(failed_cas=failed_cas).check(
         read(FOLDER / "porcupine" / "jepsen" / f"etcd_{number:03}.log")
     )
     expected = "unknown" if number == 95 else "valid" if number in LINEARIZABLE else "invalid"

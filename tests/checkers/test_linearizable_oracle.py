@@ -77,8 +77,8 @@ def test_the_evidence_is_wrong_by_itself_and_right_without_the_accused(
 ) -> None:
     whole = Simulated(unique=True, cas=cas).history(choices) if simulated else None
     history = whole or history_from(choices, unique=True, cas=cas)
-    for one in Linearizable().check(history).evidence:
-        (again,) = Linearizable().check(at_their_word(history, one.operations)).evidence
+    for one in Linearizable(failed_cas="dropped").check(history).evidence:
+        (again,) = Linearizable(failed_cas="dropped").check(at_their_word(history, one.operations)).evidence
         kind, kind_again = one.details["kind"], again.details["kind"]
         assert LATER.get(kind_again, kind_again) == LATER.get(kind, kind)
         assert registers_are_linearizable(without_the_accused(history, one))
@@ -112,7 +112,13 @@ def test_the_search_agrees_with_every_order_when_failed_cas_are_observed(
 
 
 @EXHAUSTIVE
-@given(steps(40), st.booleans(), st.sampled_from(["dropped", "observed"]))
+@given(steps(), st.booleans(), st.integers(1, 2))
+def test_stated_mismatches_agree_with_every_order(choices: Choices, unique: bool, keys: int) -> None:
+    agree(history_from(choices, unique=unique, cas=True, keys=keys), "stated")
+
+
+@EXHAUSTIVE
+@given(steps(40), st.booleans(), st.sampled_from(["stated", "dropped", "observed"]))
 def test_histories_that_could_be_true_get_the_verdict_of_every_order(
     choices: Choices, unique: bool, failed_cas: FailedCas
 ) -> None:
@@ -120,7 +126,7 @@ def test_histories_that_could_be_true_get_the_verdict_of_every_order(
 
 
 @EXHAUSTIVE
-@given(steps(40), st.booleans(), st.sampled_from(["dropped", "observed"]))
+@given(steps(40), st.booleans(), st.sampled_from(["stated", "dropped", "observed"]))
 def test_histories_without_a_lie_are_linearizable(
     choices: Choices, unique: bool, failed_cas: FailedCas
 ) -> None:
@@ -146,7 +152,7 @@ def test_without_the_accused_versions_have_an_order(choices: Choices, unique: bo
     # The checker ignores the versions of a key that sorting cannot decide, and so does its evidence.
     has_order = versions is not None and versions[0][0] < UNDECIDED
     oracle = versioned_are_linearizable if has_order else registers_are_linearizable
-    for one in Linearizable().check(history).evidence:
+    for one in Linearizable(failed_cas="dropped").check(history).evidence:
         assert one.accused in one.operations
         rest = without_the_accused(history, one)
         if "whatever the value was before" in one.summary:  # the evidence starts in the middle of the history

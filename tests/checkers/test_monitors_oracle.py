@@ -15,6 +15,7 @@ from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.checkers.linearizability.models import IMPOSSIBLE, UNKNOWN, Call, Model, build_model_by_name
 from splitbrain.harness.history import History, Op, OpType
 from tests.support import campaigns
+from tests.support.oracle import shown_alone, with_continuing_clients
 from tests.support.steps import Choices, choices
 
 EXHAUSTIVE = settings(
@@ -103,10 +104,10 @@ def order_exists(history: History, model: Model) -> bool:
         crashed = completion is None or completion.type == "info"
         if crashed and invoke.f in model.read_only:
             continue
-        assert isinstance(invoke.process, int)
+        assert isinstance(invoke.client, int)
         result = UNKNOWN if completion is None or crashed else completion.value
         end = float("inf") if completion is None or crashed else completion.index
-        process = invoke.process if model.by_process else -1
+        process = invoke.client if model.by_process else -1
         operations.append((invoke.index, end, Call(invoke.f, invoke.value, result, process)))
     dead_ends: set[tuple[frozenset[int], Any]] = set()
 
@@ -136,12 +137,7 @@ def agree(history: History, name: str) -> str:
     nothing = not any(op.type == "ok" for op in history.ops)
     assert verdict.valid == ("invalid" if not expected else "unknown" if nothing else "valid"), verdict
     for one in verdict.evidence:
-        shown = [history.ops[index] for index in one.operations]
-        part = [
-            Op(index=i, time=op.time, type=op.type, process=op.process, f=op.f, key=op.key, value=op.value)
-            for i, op in enumerate(shown)
-        ]
-        assert not order_exists(History(part), model), one
+        assert not order_exists(shown_alone(history, one.operations), model), one
         picture = one.details.get("picture")
         if picture is not None:
             assert len(picture["states"]) == len(picture["order"]) + 1
@@ -220,6 +216,13 @@ LOCKS = ["owner-mutex", "fenced-mutex", "reentrant-mutex", "reentrant-fenced-mut
 @given(choices=STEPS)
 def test_locks(name: str, choices: Choices) -> None:
     agree(lock(choices, name), name)
+
+
+@pytest.mark.parametrize("name", LOCKS)
+@EXHAUSTIVE
+@given(choices=choices(clients=2, most=24))
+def test_locks_whose_clients_continue_after_a_timeout(name: str, choices: Choices) -> None:
+    agree(with_continuing_clients(lock(choices, name), 8), name)
 
 
 # --- Counters, sets and logs ---------------------------------------------------------------------------

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from splitbrain.checkers.versions.sessions import GUARANTEES, SINGLE, Sessions
 from splitbrain.harness.history import History, Op, OpType
 from tests.support import campaigns
-from tests.support.oracle import without_the_accused
+from tests.support.oracle import with_continuing_clients, without_the_accused
 from tests.support.steps import Choices, choices
 
 Recorded = Callable[..., History]
@@ -61,7 +61,8 @@ def test_another_sessions_newer_write_may_be_read_in_place_of_the_own(recorded: 
     rows = one_after_another((0, "write", 1), (1, "write", 2), (0, "read", 2))
     assert Sessions([RYW]).check(recorded(*rows)).valid == "valid"
     older = one_after_another((1, "write", 2), (0, "write", 1), (0, "read", 2))
-    verdict = Sessions([RYW]).check(recorded(*older))
+    verdict = Sessions([RYW], "linearizable").check(recorded(*older))
+    assert Sessions([RYW]).check(recorded(*older)).valid == "valid"
     assert verdict.valid == "invalid"
     assert "which is older: process 1 wrote 2 (0.000 s to 1.000 s), before 1 was written" in verdict.summary
 
@@ -69,7 +70,8 @@ def test_another_sessions_newer_write_may_be_read_in_place_of_the_own(recorded: 
 def test_a_session_that_reads_an_older_value_after_a_newer_one_is_caught(recorded: Recorded) -> None:
     rows = one_after_another((0, "write", 1), (0, "write", 2), (1, "read", 2), (1, "read", 1))
     verdict = Sessions([MR]).check(recorded(*rows))
-    assert verdict.valid == "invalid" and verdict.summary.startswith("Monotonic-reads: process 1 read 2")
+    assert verdict.valid == "invalid" and verdict.summary.startswith("Monotonic-reads: ")
+    assert "process 1 read 2 (4.000 s to 5.000 s), process 1 read 1" in verdict.summary
     other_session = one_after_another((0, "write", 1), (0, "write", 2), (1, "read", 2), (2, "read", 1))
     assert Sessions([MR]).check(recorded(*other_session)).valid == "unknown"
 
@@ -120,7 +122,7 @@ def test_writes_that_take_effect_in_another_order_than_their_session_made_them_a
     unordered = Sessions([MW], "unordered").check(recorded(*rows))
     assert (unordered.valid, unordered.evidence[0].kind) == ("invalid", "monotonic-writes")
     # Where real time orders writes it is the system that contradicts itself.
-    assert Sessions([MW]).check(recorded(*rows)).evidence[0].kind == "version-order"
+    assert Sessions([MW], "linearizable").check(recorded(*rows)).evidence[0].kind == "version-order"
 
 
 def test_a_write_that_takes_effect_before_what_its_session_had_read_is_caught(recorded: Recorded) -> None:
@@ -260,7 +262,7 @@ def happened(history: History) -> Iterator[Done]:
         if not ok and (invoke.f == "read" or (completion is not None and completion.type == "fail")):
             continue
         end = completion.index if ok and completion is not None else len(history)
-        done = Done(invoke.process, invoke.key, invoke.index, end, ok)
+        done = Done(invoke.client, invoke.key, invoke.index, end, ok)
         if completion is not None and ok:
             done.number = completion.version
         if invoke.f == "read" and completion is not None:
@@ -301,6 +303,8 @@ class Oracle:
             ):
                 self.before.add((a, b))
         self.before |= {(one.observed, one.wrote) for one in self.done if one.observed and one.wrote}
+        if writes == "by-session":
+            self.before |= {*self.demands(MW), *self.demands(WFR)}
 
     @property
     def impossible(self) -> bool:
@@ -332,7 +336,7 @@ class Oracle:
     def demands(self, guarantee: str) -> Iterator[tuple[Any, Any]]:
         """Pairs of versions, the first of which may not be the newer."""
         for a, b in itertools.product(self.done, repeat=2):
-            if a.process != b.process or a.start >= b.start or a.key != b.key:
+            if a.process != b.process or a.end >= b.start or a.key != b.key:
                 continue
             observed_a, observed_b = a.ok and a.observed, b.ok and b.observed
             if a.wrote and observed_b and guarantee in (RYW, "pram", "causal"):
@@ -348,7 +352,7 @@ class Oracle:
 
     def past_demands(self, *, causal: bool) -> Iterator[tuple[Any, Any]]:
         for one in self.done:
-            earlier = [a for a in self.done if a.process == one.process and a.start < one.start]
+            earlier = [a for a in self.done if a.process == one.process and a.end < one.start]
             for past, version in (
                 (self.closed(earlier, causal), one.wrote),
                 (self.closed([*earlier, *([one] if one.observed and not one.wrote else [])], causal)
@@ -362,7 +366,7 @@ class Oracle:
         """What the write of the version that it observed brings along."""
         found = [w for w in self.done if w.wrote and w.wrote == one.observed]
         for w in list(found):
-            found += [a for a in self.done if a.process == w.process and a.start < w.start]
+            found += [a for a in self.done if a.process == w.process and a.end < w.start]
         return self.closed(found, causal) if causal else found
 
     def closed(self, operations: list[Done], causal: bool) -> list[Done]:
@@ -376,9 +380,7 @@ class Oracle:
 
     def authors_of(self, one: Done) -> list[Done]:
         writers = [w for w in self.done if w.wrote and w.wrote == one.observed]
-        return writers + [
-            a for w in writers for a in self.done if a.process == w.process and a.start < w.start
-        ]
+        return writers + [a for w in writers for a in self.done if a.process == w.process and a.end < w.start]
 
 
 @given(
@@ -386,7 +388,8 @@ class Oracle:
     st.integers(1, 3),
     st.booleans(),
     st.sampled_from(GUARANTEES),
-    st.sampled_from(("linearizable", "unordered")),
+    st.sampled_from(("linearizable", "by-session", "unordered")),
+    st.booleans(),
 )
 @settings(
     max_examples=campaigns.examples(300, 100_000),
@@ -399,9 +402,12 @@ def test_it_agrees_with_the_definitions(
     keys: int,
     numbered: bool,
     guarantee: str,
-    writes: Literal["linearizable", "unordered"],
+    writes: Literal["linearizable", "by-session", "unordered"],
+    continues: bool,
 ) -> None:
     history = History(history_from(steps, keys, numbered))
+    if continues:
+        history = with_continuing_clients(history, 3)
     oracle = Oracle(history, writes)
     verdict = Sessions([guarantee], writes).check(history)
     if oracle.impossible:

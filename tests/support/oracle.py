@@ -8,6 +8,7 @@ from typing import Any
 
 import msgspec
 
+from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.history import History, Op, OpType
 from splitbrain.harness.verdict import Evidence
 from tests.support.steps import Choices
@@ -106,7 +107,9 @@ class Simulated:
         if kind != "ok" or not self.versions or (version is not None and how == 34):
             version = None
         value = result if op.f == "read" and kind == "ok" else op.value
-        self.record(kind, op.process, op.f, op.key, value, version)  # type: ignore[arg-type]
+        done = self.record(kind, op.process, op.f, op.key, value, version)  # type: ignore[arg-type]
+        if kind == "fail" and how % 4:
+            done.code = ErrorCode.MISMATCH
         return kind == "info"
 
 
@@ -181,8 +184,31 @@ def register_counts(failed_cas: str) -> Callable[[Op, Op | None], bool]:
     return counts
 
 
+def is_judged_mismatch(history: History, cas: Op, refusal: Op | None) -> bool:
+    """Return whether the cas states a mismatch that no race with another write explains."""
+    if refusal is None or (cas.f, refusal.type, refusal.code) != ("cas", "fail", ErrorCode.MISMATCH):
+        return False
+    for write, done in history.pairs():
+        if write.f == "read" or write.key != cas.key or write.index > refusal.index:
+            continue
+        if done is None or (done.type != "fail" and done.index > cas.index):
+            return False
+        if done.type == "info" and (write.value[1] if write.f == "cas" else write.value) == cas.value[0]:
+            return False
+    return True
+
+
 def registers_are_linearizable(history: History, failed_cas: str = "dropped") -> bool:
-    return some_order(history, None, register_step, register_counts(failed_cas))
+    def counts(invocation: Op, completion: Op | None) -> bool:
+        is_stated = failed_cas == "stated" and is_judged_mismatch(history, invocation, completion)
+        return is_stated or register_counts(failed_cas)(invocation, completion)
+
+    return some_order(history, None, register_step, counts)
+
+
+def with_continuing_clients(history: History, clients: int) -> History:
+    """Return the history in which process p + `clients` is the client of process p, after its timeout."""
+    return History(msgspec.structs.replace(op, first_process=int(op.process) % clients) for op in history.ops)
 
 
 def versioned_step(state: Any, invocation: Op, completion: Op | None) -> Any:
@@ -256,9 +282,4 @@ def at_their_word(history: History, events: list[int]) -> History:
 
 def shown_alone(history: History, events: list[int]) -> History:
     """These events as a history of their own; what is open when the last one ends stays so."""
-    return History(
-        [
-            Op(i, op.time, op.type, op.process, op.f, op.key, op.value, version=op.version)
-            for i, op in enumerate(history.ops[index] for index in events)
-        ]
-    )
+    return History(msgspec.structs.replace(history.ops[index], index=i) for i, index in enumerate(events))

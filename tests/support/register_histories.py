@@ -5,6 +5,7 @@ from typing import Any
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 
+from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.history import History, Op, OpType
 from tests.support import campaigns
 from tests.support.steps import Choices, choices
@@ -52,6 +53,8 @@ def history_from(choices: Choices, *, unique: bool, cas: bool, keys: int = 1) ->
                 # Mostly something recent, now and then anything.
                 value = None if not known or how % 7 == 0 else known[-1 - how % min(len(known), 3)]
             op = Op(index=at, time=at, type=kind, process=process, f=begun.f, key=begun.key, value=value)
+            if (kind, begun.f) == ("fail", "cas") and how % 4:
+                op.code = ErrorCode.MISMATCH
             if kind == "info":
                 incarnation[client] += 1
         events.append(op)

@@ -7,9 +7,9 @@ the finish of its acquire to the start of its last release. The history is linea
 releases only what it holds, and no two of these minimal intervals overlap. The holds are then ordered by the
 finish of their acquires, and fencing tokens must increase in that order.
 
-*Crashed operations* (exact). A process does nothing after a crash. A crashed acquire is dropped, because it
-could only block others. A crashed release may end its hold at any later time, unless the process still holds
-the lock from another, reentrant acquire.
+*Crashed operations* (exact, if their client does nothing afterwards). A crashed acquire is dropped, because
+it could only block others. A crashed release may end its hold at any later time, unless the process still
+holds the lock from another, reentrant acquire. A lock whose client continues after one is left to the search.
 
 Complexity: O(n log n) time, for sorting, and O(n) memory for n operations.
 """
@@ -19,8 +19,9 @@ from __future__ import annotations
 import numpy as np
 from numpy.typing import NDArray
 
+from splitbrain.checkers._common.clients import find_abandoned_operations
 from splitbrain.checkers.linearizability.models import Lock, ModelFailed
-from splitbrain.checkers.linearizability.monitors._calls import CallColumns, Violation
+from splitbrain.checkers.linearizability.monitors._calls import CallColumns, MonitorCannotDecide, Violation
 from splitbrain.harness.kernels.dispatch import njit
 
 NO_VIOLATION, NOT_HELD, HELD_ALREADY = range(3)
@@ -31,7 +32,9 @@ def check_lock(calls: CallColumns) -> Violation | None:
     model = calls.model
     assert isinstance(model, Lock)
     acquires = calls.mask_operations_by_function("acquire")
-    _, process = np.unique(calls.operations.process, return_inverse=True)
+    _, process = np.unique(calls.history.client[calls.operations.invoke], return_inverse=True)
+    if find_abandoned_operations(process, calls.crashed_mask).any():
+        raise MonitorCannotDecide("a client continues after an operation of unknown outcome")
     found, at, other, hold_of, holds = group_into_ownership_periods(
         acquires, process, calls.crashed_mask, model.reentrant
     )
@@ -49,22 +52,25 @@ def check_lock(calls: CallColumns) -> Violation | None:
     order = np.argsort(begin, kind="stable")
     overlapping = np.flatnonzero(end[order[:-1]] > begin[order[1:]])
     if len(overlapping):
-        return _build_overlap_violation(calls, *holds[order[overlapping[0] :][:2]].tolist())
+        first, second = order[overlapping[0] :][:2].tolist()
+        depth = np.count_nonzero(hold_of == first)
+        return _build_overlap_violation(calls, holds[first].tolist(), holds[second].tolist(), int(depth))
     return _check_fencing_tokens(calls, holds, hold_of, order) if model.fenced else None
 
 
 def _build_overlap_violation(
-    calls: CallColumns, first_period: list[int], second_period: list[int]
+    calls: CallColumns, first_period: list[int], second_period: list[int], acquire_count: int
 ) -> Violation:
     text = (
         f"{calls.describe_operation(second_period[0])}, but the lock was held: "
         f"{calls.describe_operation(first_period[0])}"
     )
-    text += (
-        ", and never released"
-        if first_period[1] < 0
-        else f", until {calls.describe_operation(first_period[1])}"
-    )
+    if first_period[1] >= 0:
+        text += f", until {calls.describe_operation(first_period[1])}"
+    elif acquire_count > 1:
+        text += f", and released it fewer than the {acquire_count} times that it acquired it"
+    else:
+        text += ", and never released"
     shown = [at for at in (*first_period, *second_period) if at >= 0]
     return calls.build_violation("Two holders at once", f"{text}.", shown, second_period[0])
 

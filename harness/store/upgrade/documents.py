@@ -125,6 +125,8 @@ def _upgrade_test(test: _Fields, version: int) -> None:
     test.setdefault("history_format", 1)
     if version < 4 and test.get("judging"):  # `harness.execution.recheck` completes format 1
         test["judging"] |= {"collects_evidence": version >= 3, "judges_convergence": False}
+    if version < 8 and test.get("judging"):
+        test["judging"]["judges_mismatches"] = False
     if version < 5:
         test["origin"] = test.get("origin") or UNKNOWN_ORIGIN
     if version < 8:

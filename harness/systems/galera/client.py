@@ -51,6 +51,9 @@ class MariaClient:
         else:
             replace = "UPDATE kv SET value = %s WHERE name = %s AND value = %s"
             done = self._execute(replace, json.dumps(new), key, json.dumps(old))
+        # `wsrep_sync_wait` may cover only reads, and an update that changes nothing is not certified.
+        if done.rowcount != 1 and self.read(key) == old:
+            raise Refused("the update saw an older value", code=ErrorCode.CONFLICT)
         return bool(done.rowcount == 1)
 
     def begin(self) -> None:

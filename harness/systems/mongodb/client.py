@@ -86,6 +86,9 @@ class MongoKV:
         errors = [error for error in reply.get("writeErrors", ()) if error["code"] != _DUPLICATE_KEY]
         if errors or "writeConcernError" in reply:
             raise Indeterminate(str(errors or reply["writeConcernError"]))
+        # A deposed primary can answer an update that changes nothing, so only a read proves a mismatch.
+        if reply["n"] != 1 and self.read(key) == old:
+            raise Refused("the update saw an older value", code=ErrorCode.CONFLICT)
         return bool(reply["n"] == 1)
 
     def begin(self) -> None:

@@ -125,6 +125,8 @@ class ZooKeeperKV(_Session):
             if old is None:
                 self._request("create", _to_znode_path(key), _encode_json_value(new))
                 return True
+            if self._sync:  # a mismatch must be as fresh as a read
+                self._request("sync", _to_znode_path(key))
             found, stat = self._request("get", _to_znode_path(key))
             if json.loads(found) != old:
                 return False

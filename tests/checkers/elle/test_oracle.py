@@ -14,7 +14,8 @@ from splitbrain.checkers.elle.transactions import Workload, from_history
 from splitbrain.harness.history import History, Op, OpType
 from tests.support import campaigns
 from tests.support.elle.brute_force import Oracle, Order, read_committed, serializable, snapshot_isolated
-from tests.support.elle.small_histories import hearsay, histories, history_of
+from tests.support.elle.small_histories import PROCESSES, hearsay, histories, history_of
+from tests.support.oracle import with_continuing_clients
 
 EXHAUSTIVE = settings(
     max_examples=campaigns.examples(100, 100_000),
@@ -51,6 +52,12 @@ def agree(history: History, workload: Workload) -> None:
 @given(st.one_of(histories("list-append"), hearsay("list-append")))
 def test_lists_are_accused_if_and_only_if_no_execution_explains_them(history: History) -> None:
     agree(history, "list-append")
+
+
+@EXHAUSTIVE
+@given(st.data(), st.sampled_from(["list-append", "rw-register"]))
+def test_clients_may_continue_after_a_timeout(data: st.DataObject, workload: Workload) -> None:
+    agree(with_continuing_clients(data.draw(histories(workload)), PROCESSES), workload)
 
 
 @EXHAUSTIVE

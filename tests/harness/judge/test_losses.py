@@ -60,6 +60,21 @@ def test_a_store_that_loses_only_what_it_may_passes(name, fault, seeds):
             assert all(note.startswith("Reads during") and "set" not in name for note in notes)
 
 
+@pytest.mark.parametrize(("second", "valid"), [(7.6, "allowed"), (25, "invalid")])
+def test_a_mismatch_may_have_seen_a_write_only_until_its_permitted_loss(second, valid):
+    calls = [(1, "write", 1), (7.3, "write", 2), (second, "cas", [1, 3]), (20, "read", 1), (28, "read", 1)]
+    store = Store("register", "kill")
+    ops = [op for op in record(store).ops if op.process == "nemesis"][:4]
+    for at, f, value in calls:
+        begun = Op(0, round(at * 1e9), "invoke", 0, f, "x", None if f == "read" else value, node="n1")
+        done = replace(begun, time=begun.time + 1, type="ok", value=value)
+        ops += [begun, replace(done, type="fail", code="mismatch") if f == "cas" else done]
+    ops.sort(key=lambda op: op.time)
+    terms = Terms(store.nodes, unless=[Exemption("crash", window_seconds=2, only_loses_writes=True)])
+    history = History(replace(op, index=index) for index, op in enumerate(ops))
+    assert apply_terms(Linearizable(), terms).check(history).valid == valid
+
+
 @pytest.mark.parametrize("seeds", SEEDS)
 @pytest.mark.parametrize("fault", FAULTS)
 @pytest.mark.parametrize("name", CHECKERS)

@@ -5,7 +5,7 @@ import os
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from functools import partial
 
 import pytest
@@ -18,6 +18,7 @@ from splitbrain.harness.history import History
 from splitbrain.harness.scripted.requests import copy_as_json
 from splitbrain.harness.scripted.session import Session
 from splitbrain.harness.store import read_results
+from splitbrain.harness.systems.consul_api.client import ConsulKV
 from splitbrain.harness.verdict import UNTESTED
 from splitbrain.harness.worlds import InjectionError
 
@@ -137,7 +138,7 @@ def test_a_request_without_a_model_is_refused_until_it_gets_one(start):
 
 
 def test_the_history_has_each_request_as_the_models_know_it(start):
-    with pytest.warns(UserWarning, match="whether a cas was right to return False"), start() as cluster:
+    with start() as cluster:
         client = cluster.client("n1")
         client.write("x", 1)
         assert (client.cas("x", 1, 2), client.cas("x", 1, 3)) == (True, False)
@@ -156,6 +157,57 @@ def test_the_history_has_each_request_as_the_models_know_it(start):
         (1, "read", "x", None, "ok"),
     ]
     assert [begun.f for begun, _ in cluster.history.nemesis][:2] == ["start-pause", "stop-pause"]
+
+
+@pytest.mark.parametrize("old", [1, 2])
+def test_a_cas_that_returns_false_has_seen_another_value(start, monkeypatch, old):
+    async def refuse(*_):
+        return False
+
+    monkeypatch.setattr(ConsulKV, "cas", refuse)
+    fails = pytest.raises(AssertionError, match="Wrong mismatch") if old == 1 else nullcontext()
+    with fails, start() as cluster:
+        cluster.client("n1").write("x", 1)
+        assert not cluster.client("n1").cas("x", old, 3)
+        cluster.check()
+
+
+class OneWriter(Model):
+    """A register that only its first client may use."""
+
+    functions = frozenset({"write", "read"})
+    by_process = True
+
+    def step(self, state, call):
+        return call.process if state in (None, call.process) else IMPOSSIBLE
+
+
+@pytest.mark.parametrize("is_kept", [True, False])
+def test_a_client_keeps_its_identity_after_a_timeout(start, is_kept):
+    with nullcontext() if is_kept else pytest.raises(AssertionError, match="invalid"), start() as cluster:
+        client = cluster.client("n1")
+        client.write("x", 1)
+        with cluster.pause("n1"), pytest.raises(Indeterminate):
+            client.write("x", 2)
+        cluster.wait_for_recovery()
+        (client if is_kept else cluster.client("n1")).read("x")
+        cluster.check(OneWriter)
+
+
+@pytest.mark.parametrize(("times_out", "valid"), [(False, "invalid"), (True, "unknown")])
+def test_a_session_is_in_doubt_after_its_client_reconnected(start, monkeypatch, times_out, valid):
+    async def forget(*_):
+        return None
+
+    monkeypatch.setattr(ConsulKV, "read", forget)
+    with pytest.raises(AssertionError, match=f"sessions: {valid}"), start() as cluster:
+        client = cluster.client("n1")
+        client.write("x", 1)
+        if times_out:
+            with cluster.pause("n1"), pytest.raises(Indeterminate):
+                client.write("y", 1)
+        client.read("x")
+        cluster.check("sessions:read-your-writes")
 
 
 def test_any_value_can_be_recorded_and_large_ones_stay_distinct():

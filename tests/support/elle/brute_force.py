@@ -38,8 +38,8 @@ def transactions(history: History) -> list[Txn]:
         value = completed.value if completed is not None and ok else begun.value
         complete = completed.index if completed is not None and ok else None
         micro = tuple((f, key, tuple(v) if isinstance(v, list) else v) for f, key, v in value)
-        assert isinstance(begun.process, int)
-        found.append(Txn(len(found), begun.process, begun.index, complete, micro))
+        assert isinstance(begun.client, int)
+        found.append(Txn(len(found), begun.client, begun.index, complete, micro))
     return found
 
 
@@ -49,8 +49,9 @@ def must_precede(txns: list[Txn], order: Order) -> dict[int, set[int]]:
         later.number: {
             earlier.number
             for earlier in txns
-            if (order == "process" and earlier.process == later.process and earlier.invoke < later.invoke)
-            or (order == "realtime" and earlier.complete is not None and earlier.complete < later.invoke)
+            if earlier.complete is not None
+            and earlier.complete < later.invoke
+            and (order == "realtime" or (order == "process" and earlier.process == later.process))
         }
         for later in txns
     }
