@@ -6,8 +6,9 @@ For each file, it prints the name, a tab, and `true`, `false` or `unknown`. The 
 With --verbose or --output=json, it prints the whole analysis as Elle's JSON instead, with splitbrain's
 verdict added.
 
-The exit code is 0 if no result is false, and 1 if one is or if the options are wrong. It is 255 if a file is
-missing, damaged or over a limit, or if elle-py itself fails, and 141 if the output's reader has gone.
+The exit code is 1 if a result is false or the options are wrong, else 2 if one is unknown, and else 0. It is
+255 if a file is missing, damaged or over a limit, or if elle-py itself fails, and 141 if the output's reader
+has gone.
 
 A file's format is detected from its content (docs/reference/histories.md). --format requires a given one.
 """
@@ -84,7 +85,8 @@ def _run_command(arguments: Sequence[str] | None) -> int:
     options = _parse_options(parser, parsed)
     try:
         with limits.override_limits(parsed.limit):
-            return max([_check_file(file, options) for file in options.files], default=0)
+            results = [_check_file(file, options) for file in options.files]
+        return 1 if "false" in results else 2 if "unknown" in results else 0
     except limits.InvalidSetting as error:
         parser.error(str(error))
     except (BrokenHistory, limits.LimitExceeded, OSError) as error:
@@ -269,8 +271,8 @@ def _split_keywords(text: str) -> tuple[str, ...]:
 # --- One file ------------------------------------------------------------------------------------------
 
 
-def _check_file(file: str, options: Options) -> int:
-    """Check one file, print the result, and return its exit code. Raises BrokenHistory, OSError."""
+def _check_file(file: str, options: Options) -> str:
+    """Check one file, and print and return the result. Raises BrokenHistory, OSError."""
     if options.format is not None:
         _require_file_format(file, options.format)
     _announce_kernel_compilation()
@@ -284,7 +286,7 @@ def _check_file(file: str, options: Options) -> int:
     except MemoryError:
         _print_error(f"{file}: out of memory")
         verdict, analysis = None, {"valid?": "unknown", "error": "out of memory"}
-    result = "unknown" if verdict is None else _format_elle_cli_result(options.model, verdict)
+    result = "unknown" if verdict is None else _RESULTS[verdict.valid]
     if options.json:
         import json
 
@@ -298,7 +300,7 @@ def _check_file(file: str, options: Options) -> int:
     sys.stdout.flush()
     for warning in warnings:
         _print_error(warning)
-    return 1 if result == "false" else 0
+    return result
 
 
 def _require_file_format(file: str, wanted: str) -> None:
@@ -314,12 +316,6 @@ def _require_file_format(file: str, wanted: str) -> None:
     is_json = formats.detect_format(head, formats.ReadOptions()).name == "json"
     if not is_empty and is_json != (wanted == "json"):
         raise BrokenHistory(file, 1, f"not {wanted.upper()}: {head[:40]!r}")
-
-
-def _format_elle_cli_result(model: str, verdict: Verdict) -> str:
-    if model == "counter" and verdict.details.get("reads") == 0 and "absent results" not in verdict.details:
-        return "true"  # elle-cli accepts a counter without reads; `splitbrain check` says unknown
-    return _RESULTS[verdict.valid]
 
 
 def _check_transactions(file: str, options: Options, warnings: list[str]) -> tuple[Verdict, dict[str, Any]]:
@@ -378,12 +374,14 @@ def _reanalyse_with_ties_reordered(
 def _check_non_transactional_model(file: str, options: Options) -> tuple[Verdict, dict[str, Any]]:
     from splitbrain.checkers.absent_results import AbsentResultWrapper
     from splitbrain.checkers.coarse_clocks import TiedTimestampWrapper
+    from splitbrain.checkers.timeouts import FailedTimeoutWrapper
     from splitbrain.harness.verdict import Verdict
 
     history = formats.read_with_options(file, options.reading)
     for warning in history.warnings:
         _print_error(warning)
-    checker = AbsentResultWrapper(TiedTimestampWrapper(_CHECKERS[options.model](options)))
+    tied = TiedTimestampWrapper(_CHECKERS[options.model](options))
+    checker = AbsentResultWrapper(FailedTimeoutWrapper(tied))
     try:
         verdict = checker.check(history)
     except Exception as error:  # continue with the other files

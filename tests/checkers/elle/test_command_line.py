@@ -70,8 +70,8 @@ def fresh(tmp_path: Path) -> Path:
         ("elle/paper-example.edn", "-m list-append", "false"),
         ("elle/paper-example.json", "-m list-append", "false"),
         ("elle/list-append-gh-30.edn", "-m list-append -c serializable", "false"),
-        ("jepsen/counter.edn", "-m counter", "true"),
-        ("jepsen/counter.json", "-m counter", "true"),
+        ("jepsen/counter.edn", "-m counter", "unknown"),
+        ("jepsen/counter.json", "-m counter", "unknown"),
         ("jepsen/set_full.edn", "-m set-full", "false"),
         ("jepsen/set_full.json", "-m set-full", "false"),
         ("jepsen/set.edn", "-m set", "true"),
@@ -93,7 +93,7 @@ def test_known_histories_get_their_verdicts(
     path = FOLDER / file
     code = main([*options.split(), str(path)])
     assert capsys.readouterr().out == f"{path} \t {expected}\n"
-    assert code == (1 if expected == "false" else 0)
+    assert code == {"true": 0, "false": 1, "unknown": 2}[expected]
 
 
 def test_one_line_a_file_and_the_worst_decides(
@@ -112,10 +112,23 @@ def test_what_is_false_is_explained_on_standard_error(
     assert "T2 read x = [], without T1's 1" in told
 
 
-def test_unknown_is_no_failure(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
+def test_a_counter_needs_a_read(tmp_path: Path) -> None:
+    file, event = tmp_path / "counter.edn", "{{:process 0 :type :{} :f :{} :value 1}}\n".format
+    file.write_text(added := event("invoke", "add") + event("ok", "add"))
+    assert main(["-m", "counter", str(file)]) == 2
+    file.write_text(added + event("invoke", "read") + event("ok", "read"))
+    assert main(["-m", "counter", str(file)]) == 0
+
+
+def test_unknown_is_code_2_unless_another_file_is_false(
+    capsys: pytest.CaptureFixture[str], tmp_path: Path, stale: Path, fresh: Path
+) -> None:
     file = tmp_path / "empty.edn"
     file.write_text("")
-    assert main(["-m", "list-append", str(file)]) == 0
+    assert main(["-m", "list-append", str(file), str(stale)]) == 1
+    assert main(["-m", "list-append", str(file), str(fresh)]) == 2
+    capsys.readouterr()
+    assert main(["-m", "list-append", str(file)]) == 2
     out, err = capsys.readouterr()
     assert out == f"{file} \t unknown\n"
     assert "nothing to judge" in err
@@ -128,7 +141,7 @@ def test_a_checker_that_fails_is_unknown_and_says_why(
         raise RuntimeError("out of ideas")
 
     monkeypatch.setattr(Set, "check", fail)
-    assert main(["-m", "set", str(fresh), str(fresh)]) == 0
+    assert main(["-m", "set", str(fresh), str(fresh)]) == 2
     out, err = capsys.readouterr()
     assert out == f"{fresh} \t unknown\n" * 2
     assert "RuntimeError: out of ideas" in err
@@ -200,7 +213,7 @@ def test_an_empty_vector_is_both_formats(
 ) -> None:
     file = tmp_path / "empty"
     file.write_text(" [ ]\n")
-    assert main(["-m", "list-append", "-f", format_, str(file)]) == 0
+    assert main(["-m", "list-append", "-f", format_, str(file)]) == 2
     assert capsys.readouterr().out == f"{file} \t unknown\n"
 
 
@@ -231,17 +244,18 @@ def test_the_content_tells_the_format_whatever_the_ending(
             ]
         )
     )
-    assert main(["-m", "list-append", str(file)]) == 0
+    assert main(["-m", "list-append", str(file)]) == 2
+    assert "no transaction has anything to do with another" in capsys.readouterr().err
 
 
 def test_another_kind_of_history_is_unknown_and_the_reason_names_it(
     capsys: pytest.CaptureFixture[str], fresh: Path
 ) -> None:
-    assert main(["-m", "rw-register", str(fresh)]) == 0
+    assert main(["-m", "rw-register", str(fresh)]) == 2
     out, err = capsys.readouterr()
     assert out.endswith("unknown\n")
     assert "that is list-append, not rw-register" in err
-    assert main(["-m", "bank", str(fresh)]) == 0
+    assert main(["-m", "bank", str(fresh)]) == 2
     assert "a bank has read and transfer, not txn" in capsys.readouterr().err
 
 
