@@ -46,8 +46,15 @@ from splitbrain.checkers._common.register_columns import NotARegister
 from splitbrain.checkers._common.values import from_hashable, make_hashable
 from splitbrain.checkers.convergence import DIVERGED, Deadline, FinalReads, Read, advise_on_lag
 from splitbrain.harness.faults.operations import is_fault_operation
+from splitbrain.harness.faults.timeline import is_any_node_away, list_cluster_fault_states
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.verdict import Evidence, Validity, Verdict, pick_most_severe_validity
+from splitbrain.harness.verdict import (
+    NEVER_SEEN_AGAIN,
+    Evidence,
+    Validity,
+    Verdict,
+    pick_most_severe_validity,
+)
 
 EVIDENCE_MAX = 5
 
@@ -419,7 +426,10 @@ class _SetHistory:
     def collect_evidence(self, linearizable: bool) -> list[Evidence]:
         found: list[Evidence] = []
         lost = [one for one in self.elements.values() if one.is_lost]
-        if lost:
+        if linearizable and lost and self._was_missed_only_in_faults():
+            evidence = self._build_missing_elements_evidence("stale", "Stale read", lost)
+            found.append(replace(evidence, details=evidence.details | {NEVER_SEEN_AGAIN: True}))
+        elif lost:
             word = "Lost" if self.divergence is None else "Lost on every node"
             found.append(self._build_missing_elements_evidence("lost", word, lost))
         if self.divergence is not None:
@@ -464,6 +474,12 @@ class _SetHistory:
                 )
             )
         return found
+
+    def _was_missed_only_in_faults(self) -> bool:
+        """Return whether a node that was away at each read may still have the elements that seem lost."""
+        states = list_cluster_fault_states(self.history)
+        missed = (read for one in self.elements.values() if one.is_lost for read, _ in one.missing)
+        return all(is_any_node_away(states, time_ns) for time_ns in {read.time for read in missed})
 
     def _build_missing_elements_evidence(
         self, kind: str, word: str, elements: Sequence[_ElementTimeline]

@@ -82,6 +82,10 @@ BY_NODE = "by node"
 NEVER_RETURNED = "never returned"
 """The key in `Evidence.details` that lists the nodes on which a register's lost value stayed missing."""
 
+NEVER_SEEN_AGAIN = "never seen again"
+"""The key in `Evidence.details` that marks a stale read of a write that no later read has either. It is not
+called lost, because no read has missed it after a recovery."""
+
 _RANK: dict[Validity, int] = {"valid": 0, "allowed": 1, "unknown": 2, "invalid": 3}
 
 

@@ -7,8 +7,8 @@ Rules
 2. The evidence has the operations that the summary names, and the writes of the values that they read or
    expected, so that it can be checked by hand. One operation is accused: without it the others are
    linearizable, and the diagram shows their order.
-3. A finite history cannot distinguish a lost write from a stale read. A write is called lost if no operation
-   observed its value or any value written after it. `_losses` finds the other losses.
+3. A write is called lost if no operation observed its value or any value written after it, and one missed it
+   after the recovery from a later fault. `_losses` finds the other losses.
 """
 
 from __future__ import annotations
@@ -25,8 +25,9 @@ from splitbrain.checkers._common.register_columns import RegisterOperations
 from splitbrain.checkers._common.register_kinds import CAS, READ, WRITE
 from splitbrain.checkers.linearizability._register_picture import build_register_diagram
 from splitbrain.checkers.linearizability._strings import MisplacedAppend
+from splitbrain.harness.faults.timeline import is_any_node_away, list_cluster_fault_states
 from splitbrain.harness.history import FAIL, History, Op
-from splitbrain.harness.verdict import Evidence
+from splitbrain.harness.verdict import NEVER_SEEN_AGAIN, Evidence
 
 _FOUND_NO_VALUE = "It found no value, although the register had been written."
 
@@ -63,6 +64,7 @@ class ZoneExplainer:
         """The operation that wrote each value id, or -1."""
         self.failed: list[int] = []
         """The rows of the failed writes that the summary names."""
+        self._marks: dict[str, bool] = {}
         self.writers[columns.written[writers]] = writers
 
     def build_evidence(self, result_code: int, proof_operations: list[int]) -> Evidence:
@@ -97,6 +99,7 @@ class ZoneExplainer:
             "kind": kind,
             "function": self.history.fs[self.history.operations.f[offending_row]],
             "operations": [describe.describe_operation(self.history, row) for row in named],
+            **self._marks,
             **build_register_diagram(
                 self.history,
                 rows,
@@ -375,7 +378,10 @@ class ZoneExplainer:
             self._find_proof_that_operation_took_effect(new_first_finisher),
         )
         new_writer = self._find_write_at_start_of_cas_chain(new_first_finisher)
-        old_last_starter = self._find_first_stale_read(old_last_starter, new_first_finisher)
+        last_miss, old_last_starter = (
+            old_last_starter,
+            self._find_first_stale_read(old_last_starter, new_first_finisher),
+        )
         # Prefer the writes themselves where they prove the violation: that gives the simplest summary.
         if columns.finish[new_writer] < columns.start[old_last_starter]:
             new_first_finisher = new_writer
@@ -393,7 +399,11 @@ class ZoneExplainer:
             if self._has_later_observed_write(new_writer):
                 note = f" (no client read {self._format_written_value(new_writer)} before it was overwritten)"
             elif not self.writes_are_durable:
-                kind, note = "Lost write", f" (no client ever read {self._format_written_value(new_writer)})"
+                note = f" (no client ever read {self._format_written_value(new_writer)})"
+                if self._follows_recovery(last_miss, new_writer):
+                    kind = "Lost write"
+                else:
+                    self._marks[NEVER_SEEN_AGAIN] = True
         gap = (
             self.history.time[columns.start[old_last_starter]]
             - self.history.time[columns.finish[new_first_finisher]]
@@ -429,6 +439,12 @@ class ZoneExplainer:
                 *[new_last_starter] * (old_first_finisher >= 0),
             ],
         )
+
+    def _follows_recovery(self, reader: int, writer: int) -> bool:
+        """Return whether a fault began or ended between a write and a read, and no node was away any more."""
+        history, written, read = self.history, self.columns.start[writer], int(self.columns.start[reader])
+        has_fault = any(written < begun.index < read for begun, _ in history.nemesis)
+        return has_fault and not is_any_node_away(list_cluster_fault_states(history), int(history.time[read]))
 
     def _find_first_stale_read(self, stale_read: int, missed_write: int) -> int:
         """Return the simplest example of a stale read that missed `missed_write`.

@@ -8,6 +8,7 @@ key between them. The last acknowledged value before a gap is lost if all of the
    the value. A lagging replica is therefore no loss.
 3. The gap follows a fault, lasts `GAP_SECONDS`, or has several reads and ends the key's history. A value that
    is merely overwritten before it could return is therefore no loss.
+4. No node is away at the gap's last read. A value that only a node behind a partition has is no loss.
 """
 
 from __future__ import annotations
@@ -25,8 +26,9 @@ from splitbrain.checkers._common.register_columns import RegisterOperations
 from splitbrain.checkers._common.register_kinds import FAILED_CAS, READ
 from splitbrain.checkers.linearizability._repeated import KIND as STALE_READ
 from splitbrain.checkers.linearizability._repeated import StaleRead, build_stale_read_evidence
+from splitbrain.harness.faults.timeline import is_any_node_away, list_cluster_fault_states
 from splitbrain.harness.history import History
-from splitbrain.harness.verdict import NEVER_RETURNED, Evidence
+from splitbrain.harness.verdict import NEVER_RETURNED, NEVER_SEEN_AGAIN, Evidence
 
 KIND = "Lost write"
 GAP_SECONDS = 1.0
@@ -55,14 +57,24 @@ def name_losses(
 
     If none of it shows a loss but the history has one, evidence for that loss is added in front.
     """
-    losses = [loss for columns in registers for loss in _find_losses(history, columns.select_keys([*keys]))]
-    by_read = {event: loss for loss in losses for event in loss.columns.start[loss.reads].tolist()}
-    named = [
-        _build_evidence(history, by_read[one.accused])
-        if one.details.get("kind") == STALE_READ and one.accused in by_read
-        else one
-        for one in evidence
+    gaps = [loss for columns in registers for loss in _find_losses(history, columns.select_keys([*keys]))]
+    states = list_cluster_fault_states(history) if gaps else []
+    losses = [
+        one
+        for one in gaps
+        if not is_any_node_away(states, int(history.time[one.columns.start[one.reads[-1]]]))
     ]
+    unconfirmed = {event for one in gaps for event in one.columns.start[one.reads].tolist()}
+    by_read = {event: loss for loss in losses for event in loss.columns.start[loss.reads].tolist()}
+
+    def name(one: Evidence) -> Evidence:
+        if one.details.get("kind") != STALE_READ or one.accused not in unconfirmed:
+            return one
+        if one.accused in by_read:
+            return _build_evidence(history, by_read[one.accused])
+        return replace(one, details=one.details | {NEVER_SEEN_AGAIN: True})
+
+    named = [*map(name, evidence)]
     if losses and not any(one.details.get("kind") == KIND for one in named):
         named.insert(0, _build_evidence(history, losses[0]))
     return named

@@ -9,7 +9,7 @@ import textwrap
 import time
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
@@ -34,6 +34,7 @@ from splitbrain.harness.secrecy import hide_recent_secrets
 from splitbrain.harness.store import Results, paths
 from splitbrain.harness.store.errors import format_error_without_store_hint
 from splitbrain.harness.store.signatures import list_keys, list_red_failures
+from splitbrain.harness.store.upgrade.failure_names import list_renamed_keys
 from splitbrain.harness.workers.local import LocalPool
 from splitbrain.harness.workers.pool import Job, JobGroup
 
@@ -69,6 +70,8 @@ class Observation:
     """For the key of each red failure that has lost writes, their times."""
     doubt: str = ""
     """What would have cost a failed run its verdict even without its failures."""
+    renamed: Sequence[tuple[str, str]] = ()
+    """Pairs of the key that an earlier release had for one of its failures, and today's."""
 
     @staticmethod
     def of_run(directory: Path, results: Results) -> Observation:
@@ -88,7 +91,13 @@ class Observation:
             faults=list_labels_before(history, roles),
             losses=locate_losses(history, list_red_failures(results), roles),
             doubt=find_doubt(results) if labels else "",
+            renamed=list_renamed_keys(results),
         )
+
+    def use_keys(self, keys: Collection[str]) -> Observation:
+        """Return the observation with a kept failure's `keys` for the failures that had them in the past."""
+        old = {new: key for key, new in self.renamed if key in keys and new not in keys}
+        return replace(self, labels={old.get(key, key): labels for key, labels in self.labels.items()})
 
     @property
     def has_verdict(self) -> bool:

@@ -170,6 +170,11 @@ def list_cluster_fault_states(history: History) -> list[ClusterFaultState]:
     return _StateTrace(history).states
 
 
+def is_any_node_away(states: Sequence[ClusterFaultState], time_ns: int) -> bool:
+    """Return whether a node was dead, paused or cut off at that time, so that it could hide a write."""
+    return any(one.begin_ns < time_ns <= one.end_ns and (one.cut or one.dead or one.paused) for one in states)
+
+
 def list_transient_fault_states(history: History) -> list[ClusterFaultState]:
     """Return the state, without duration, after each operation that completed while another was under way.
 

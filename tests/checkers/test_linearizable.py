@@ -60,7 +60,7 @@ def test_a_stale_read_is_called_one_with_who_where_and_when(recorded: Recorded) 
     assert verdict.evidence[0].key == "x"
 
 
-def test_a_write_that_nobody_ever_read_while_older_values_were_is_lost(recorded: Recorded) -> None:
+def test_one_read_without_a_fault_does_not_show_that_a_write_is_lost(recorded: Recorded) -> None:
     history = recorded(
         (0, 0, "invoke", "write", 4),
         (1, 0, "ok", "write", 4),
@@ -69,7 +69,7 @@ def test_a_write_that_nobody_ever_read_while_older_values_were_is_lost(recorded:
         (4, 0, "invoke", "read"),
         (5, 0, "ok", "read", 4),
     )
-    assert "no client ever read 7" in invalid(history, "lost-write").summary
+    assert "no client ever read 7" in invalid(history, "stale-read").summary
 
 
 def test_an_empty_read_after_a_first_cas_names_the_value_that_it_missed(recorded: Recorded) -> None:

@@ -175,7 +175,7 @@ def repeat_until_proved(
             break
         for _, seen, _ in pool.wait():
             options.say(f"run {passes + len(uncounted) + len(returns) + 1}: {seen.describe()}")
-            proof = _judge_failures(seen, entry, route, rivals, options.expects_failure)
+            proof = _judge_failures(seen.use_keys(entry.keys), entry, route, rivals, options.expects_failure)
             if proof is not None and proof.result != "returned":
                 return proof
             if proof is not None:

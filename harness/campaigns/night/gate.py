@@ -41,7 +41,7 @@ from splitbrain.harness.records.standings import KeptRecord, Standing
 from splitbrain.harness.store import FAILED, KEPT, Results, TestRecord
 from splitbrain.harness.store.failures import list_verdict_failures
 from splitbrain.harness.store.signatures import list_keys, list_red_failures
-from splitbrain.harness.store.upgrade.failure_names import list_renamed_crashes
+from splitbrain.harness.store.upgrade.failure_names import list_renamed_keys
 
 
 def read_kept_records(systems: Iterable[str]) -> list[KeptRecord]:
@@ -81,10 +81,10 @@ def _build_record(entry: KeptFailure, system: str, project: Project) -> KeptReco
 
 
 def _add_renamed_keys(kept: KeptRecord, results: Results) -> KeptRecord:
-    """Return the entry with today's key beside each that an earlier release gave to a crash of the run."""
+    """Return the entry with today's key beside each that an earlier release gave to a failure of the run."""
 
     def add(keys: tuple[str, ...]) -> tuple[str, ...]:
-        new = (key for old, key in list_renamed_crashes(results) if old in keys and key not in keys)
+        new = (key for old, key in list_renamed_keys(results) if old in keys and key not in keys)
         return (*keys, *dict.fromkeys(new))
 
     extents = tuple(replace(extent, keys=add(extent.keys)) for extent in kept.extents)

@@ -25,8 +25,9 @@ from splitbrain.harness.store.failures import (
     list_all_failures,
     list_problem_failures,
 )
-from splitbrain.harness.verdict import NEVER_RETURNED, Verdict
+from splitbrain.harness.verdict import NEVER_RETURNED, NEVER_SEEN_AGAIN, Verdict
 
+_STALE_KEYS = (kinds.STALE_READ, "stale-update")
 _SHARED_NAMES = {
     "The stream has vanished": "stream:vanished",
     "Acknowledged writes were lost": "linearizable:lost-write linearizable:lost-update set-full:lost "
@@ -122,6 +123,8 @@ def list_former_names(failure: Failure) -> list[str]:
         source.checker
     )
     name = shared or ": ".join(filter(None, (f"{kinds.capitalize(source.checker)} broken", kind)))
+    if NEVER_SEEN_AGAIN in details:
+        return [name, _guess_former_name(kinds.LOST_WRITE)]
     return [name, "Stale reads"] if NEVER_RETURNED in details else [name]
 
 
@@ -163,13 +166,26 @@ def list_renamed_crashes(results: Results) -> list[tuple[str, str]]:
     ]
 
 
+def list_renamed_keys(results: Results) -> list[tuple[str, str]]:
+    """Return the old key and today's of each failure of the run that an earlier release had another key for.
+
+    Up to 0.7.0, a write was lost if no client read it again, even without a read after the recovery.
+    """
+    keys = list_renamed_crashes(results)
+    reads = [one for one in list_all_failures(results) if one.key in _STALE_KEYS and one.evidence]
+    for key in sorted({one.key for one in reads}):
+        if all(one.evidence and NEVER_SEEN_AGAIN in one.evidence.details for one in reads if one.key == key):
+            keys.append((kinds.LOST_WRITE, key))
+    return keys
+
+
 def list_matching_keys(results: Results, name: str) -> list[str]:
     """Return the keys that a stored key, name or title may mean in this run, the most likely first."""
     if name.endswith(kinds.ALLOWED_SUFFIX):
         keys = list_matching_keys(results, name.removesuffix(kinds.ALLOWED_SUFFIX))
         return [key + kinds.ALLOWED_SUFFIX for key in keys]
     if not name or kinds.is_key(name):
-        return [*(new for old, new in list_renamed_crashes(results) if old == name), name]
+        return [*(new for old, new in list_renamed_keys(results) if old == name), name]
     # Release 0.4.0 left a secret in a crash's name if it looked like a word.
     names = name, re.sub(r" \S*\(hidden\)\S*", "", hide_recent_secrets(name)).rstrip(" .,:;")
     failures = sorted(list_all_failures(results), key=lambda one: one.rank)
