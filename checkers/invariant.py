@@ -11,7 +11,7 @@ Verifies
     A result is final once no check's result has changed for `Query.within` seconds. Until then workers may
     be busy, so only a repeated or refused ID is a violation, and nothing is a pass.
     If `within` is only a default, checks in *overtime* follow. IDs that appear then are *late*, which is only
-    noted, and the others are *lost*.
+    noted. The others are missing, unless the listing may be one page.
     `EffectsAreSeen` requires proof that the operations had an effect: a listing, or a count that grew.
     No fault may have lowered that count for good.
     If a script is the load, its effects precede the last `stop-load`, whose result says how often it ran.
@@ -41,6 +41,7 @@ from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.falling_counts import Reading, find_lasting_fall
 from splitbrain.checkers._invariant.evidence import SHOWN_MAX as SHOWN_MAX
 from splitbrain.checkers._invariant.evidence import build_evidence, describe_violation
+from splitbrain.checkers._invariant.pages import describe_page
 from splitbrain.checkers._invariant.run import LATEST, Run, Submission, get_check_name
 from splitbrain.checkers._invariant.run import STOP_LOAD as STOP_LOAD
 from splitbrain.checkers._invariant.run import TRICKLE as TRICKLE
@@ -57,6 +58,7 @@ from splitbrain.harness.verdict import LATE, UNTESTED, Evidence, Verdict
 
 _DECLINES_MAX = 20
 """How many operations in a row may be declined by chance: two whole groups."""
+_PAGE_REMEDY = "raise it in the request, or set `next`"
 _DECLINED = " The application declined it: use {group} for new resources."
 
 
@@ -73,8 +75,13 @@ class FinalChecks:
             run = Run(history)
         except msgspec.ValidationError as error:
             return Verdict(checker=self.name, valid="unknown", summary=f"An operation is malformed: {error}.")
-        violations = [build_evidence(run, found) for found in find_violations(run, run.polls)]
-        doubts = [*_list_doubts(run)]
+        violations, doubts = [], [*_list_doubts(run)]
+        for violation in find_violations(run, run.polls):
+            if page := describe_page(run, violation):
+                why = f"lacks IDs, but {page}, which looks like a page limit: {_PAGE_REMEDY}"
+                doubts.append(_build_doubt("page-limit", str(violation.poll.invoke.key), why))
+            else:
+                violations.append(build_evidence(run, violation))
         failed = {one.details.get("check") for one in (*violations, *doubts)}
         unfinished = [] if run.timely is None else list_unfinished_work(run, run.timely)
         late = [work for work in unfinished if work.poll.name not in failed]
@@ -128,10 +135,7 @@ def _list_doubts(run: Run) -> Iterator[Evidence]:
                 why = "has several IDs in one row, which hides repetitions: return a line or item for each"
                 yield _build_doubt("ambiguous-row", name, why)
             if run.may_be_one_page(poll):
-                why = (
-                    f"lacks IDs, but its {poll.result.size:,} rows look like a page limit: raise it in "
-                    "the request, or set `next`"
-                )
+                why = f"lacks IDs, but its {poll.result.size:,} rows look like a page limit: {_PAGE_REMEDY}"
                 yield _build_doubt("page-limit", name, why)
         elif last is None or last.type != "ok":
             why = "the run ended first" if last is None else str(last.error)

@@ -7,7 +7,7 @@ from typing import Any
 
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._invariant.run import Poll, Run, Submission, format_count
-from splitbrain.checkers._invariant.stalls import STALL, Stall, find_stall, list_faults_between
+from splitbrain.checkers._invariant.stalls import STALL, Stall, find_stall
 from splitbrain.checkers._invariant.violations import Kind, Violation, count_rows
 from splitbrain.harness.verdict import ADVICE, ROWS, Evidence
 
@@ -129,16 +129,6 @@ def _suspect_system_file(run: Run, violation: Violation) -> str:
     if missing <= run.deletions.keys() and not {*run.deleting} & {*poll.query.operations}:
         name = run.deletions[violation.ids[0]].invoke.key
         return f'Each of them was deleted; if {name} should take them out, add gone = "{name}" to the check. '
-    living, sent = run.list_living_ids(poll.query), run.select(poll.query)
-    size = len(missing)
-    if size >= len(living):
-        return ""
-    for part, unlisted, cut in (("first", living[-size:], len(living) - size), ("last", living[:size], size)):
-        if missing == {*unlisted} and not list_faults_between(run, sent[living[cut - 1]], sent[living[cut]]):
-            rows = format_count(poll.result.ids, "row")
-            return (
-                f"It has just the {part} {rows}, with no fault near the cut; if that is a limit, raise it. "
-            )
     return ""
 
 
@@ -152,6 +142,6 @@ def _advise_on_unfinished_work(run: Run, violation: Violation) -> str:
     if run.timely is None:
         return f"If the work is only late, raise `within`; it is {poll.query.describe_within()}."
     seconds = (poll.invoke.time - run.timely.changed_ns) / 1e9
-    words = {"missing": "The work is lost: it was still missing", "replicas-differ": "They still differed"}
-    what = words.get(violation.kind, "The rows remained")
-    return f"{what} after a longer wait of {seconds:.0f} s. If the application may need more, set `within`."
+    words = {"missing": "The work was not done within", "replicas-differ": "They still differed after"}
+    what = words.get(violation.kind, "The rows remained after")
+    return f"{what} {seconds:.0f} s. If the application may need more, set `within`."

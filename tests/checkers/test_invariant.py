@@ -77,9 +77,13 @@ def test_a_check_that_never_began_prevents_a_pass_but_hides_no_violation():
 
 def test_each_check_and_kind_is_a_bug_of_its_own_and_names_its_operations():
     polls = [poll("exactly once", [[8], [8]], "a", "ab"), poll("nothing", [[7]], "b", "ab")] * 2
-    verdict = FinalChecks().check(history := build_history(submit(7), submit(8), *polls))
+    verdict = FinalChecks().check(history := build_history(submit(7), submit(8), submit(9), *polls))
     assert verdict.evidence[1].summary == "The check “a” lists 1 ID more than once: order 8."
-    assert [(one.details["ids"], one.accused) for one in verdict.evidence] == [([7], 0), ([8], 2), ([7], 0)]
+    assert [(one.details["ids"], one.accused) for one in verdict.evidence] == [
+        ([7, 9], 0),
+        ([8], 2),
+        ([7], 0),
+    ]
     results = Results(
         outcome="invalid", summary="", verdicts=[verdict], problems=[], operations=6, counts={}, seconds=5
     )
@@ -108,7 +112,10 @@ def test_a_declined_operation_is_not_acknowledged(result, if_listed):
     [
         ("exactly once", range(20), "unknown page-limit"),
         ("at most once", range(10, 30), "unknown page-limit"),
-        ("exactly once", range(21), "invalid missing"),
+        ("exactly once", range(21), "unknown page-limit"),
+        ("exactly once", range(7, 30), "unknown page-limit"),
+        ("exactly once", [*range(20), 22], "invalid missing"),
+        ("exactly once", [], "invalid missing"),
         ("exactly once", [*range(10), *range(20, 30)], "invalid missing"),
         ("exactly once", range(30), "valid"),
     ],
@@ -116,6 +123,22 @@ def test_a_declined_operation_is_not_acknowledged(result, if_listed):
 def test_one_page_of_a_listing_neither_passes_nor_shows_a_loss(expect, listed, expected):
     result = poll(expect, [[one] for one in listed], size=len(listed))
     assert judge(*map(submit, range(30)), result, result) == expected
+
+
+@pytest.mark.parametrize(
+    ("timely", "last", "size", "expected"),
+    [
+        (range(7), range(7), 7, "unknown page-limit"),
+        (range(7), range(7), 12, "invalid missing"),  # it has the operations of the overtime
+        (range(23, 30), [], 7, "unknown page-limit"),  # those have pushed the others off
+        (range(23, 30), range(23, 30), 12, "invalid missing"),
+    ],
+)
+def test_the_overtime_shows_whether_a_listing_is_a_page(timely, last, size, expected):
+    late = poll("exactly once", [[one] for one in last], size=size)
+    late[2]["phase"] = "overtime"
+    result = poll("exactly once", [[one] for one in timely], size=7)
+    assert judge(*map(submit, range(30)), result, result, late, late) == expected
 
 
 def test_a_shrinking_backlog_without_ids_is_progress():

@@ -160,7 +160,8 @@ def test_a_listing_that_may_be_cut_off_is_told_from_a_loss():
     assert judge(*orders, *polls(limited)) == "unknown page-limit"
     for steps, is_suspect in ((orders, True), ([*orders[:51], KILL[0], *orders[51:], KILL[1]], False)):
         verdict = FinalChecks().check(build_history([*steps, *polls(range(51))]))
-        assert (verdict.valid, "just the first 51 rows" in verdict.summary) == ("invalid", is_suspect)
+        assert ("just the first 51 rows" in verdict.summary) == is_suspect
+        assert verdict.valid == ("unknown" if is_suspect else "invalid")
 
 
 @pytest.mark.parametrize(("last", "status"), [(99, "untested"), (0, "missing")])

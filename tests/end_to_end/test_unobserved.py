@@ -145,7 +145,7 @@ def test_a_pass_at_a_lowered_rate_has_not_tested_overload(run, mode):
         ("sweeps", "", (), "valid", "The work was late"),
         ("sweeps", "", ["missing-ids:other"], "valid", "The work was late"),
         ("sweeps", 'held = { request = "GET /held" }', (), "unknown", "The work was late"),
-        ("forgets", "", (), "invalid", "The work is lost"),
+        ("forgets", "", (), "invalid", "The work was not done within"),
         ("forgets", "", ["missing-ids:listed"], "invalid", "raise `within`"),
         ("sweeps", 'within = "20s"', (), "invalid", "raise `within`"),
     ],

@@ -183,8 +183,8 @@ def read_invariant(
             remedy = f'add gone = "{name}" to one that lists the IDs of {deletion.creator}'
             raise reader.fail(f"operations.{name}", f"no check looks for the IDs that it deletes; {remedy}")
     creating = {name: actions for name, actions in sent.items() if name not in deletions}
-    is_given = "within" in checks or "recovery" in reader.content
-    origin = describe_origin(key, is_given=is_given)
+    is_given = "within" in checks  # `recovery` bounds the return of the service, and not its background work
+    origin = describe_origin(key, is_given=is_given or "recovery" in reader.content)
     script = None if load is None else _read_load(reader, load, final)
     return Invariant(
         creating, final, within, reader.credentials, reader.file, script, origin, is_given, deletions

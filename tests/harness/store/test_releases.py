@@ -229,7 +229,7 @@ def test_a_history_of_format_4_keeps_the_meaning_of_its_fields():
     assert maintenance.record.failed == ("n1",)
     [loss] = FinalChecks().check(history).evidence
     assert loss.operations == [2, 3, 4, 5]  # the early check proves it
-    assert "The work is lost" in loss.summary
+    assert "The work was not done within" in loss.summary
 
 
 def test_the_lines_of_a_hunts_index_open():
