@@ -170,7 +170,9 @@ class _LogHistory:
             yield from find()
 
     def count_unread_messages(self) -> int:
-        return len({one.message for one in self.sends} - {one.message for one in self.polled})
+        drained = max((one.begun.index for one, _ in self.polls if one.begun.f == "drain"), default=-1)
+        late = {one.message for one in self.sends if one.witness.ended.index > drained}
+        return len(late - {one.message for one in self.polled})
 
     def _find_offset_conflicts(self) -> Iterator[_Anomaly]:
         first: dict[Any, _LogRecord] = {}

@@ -75,7 +75,7 @@ class KafkaChecker:
         except MalformedOperation as error:
             return Verdict(checker=self.name, valid="unknown", summary=str(error))
         evidence = list(logs.find_anomalies(self.delivery))
-        sent, unread = len(logs.committed), len(logs.unread)
+        sent, unread = len(logs.committed), int((logs.missed_by[logs.unread] < 0).sum())
         doubts: list[Evidence] = []
         if unread:
             reason = f"{unread} of {sent} messages were not polled, and no client read their log to its end."

@@ -119,7 +119,7 @@ def _find_loss_outside_windows(history: History, found: Verdict, windows: Sequen
     calm = [state for state in list_cluster_fault_states(history) if state.is_fault_free]
     calls = {done.index: (invoke, done) for invoke, done in history.pairs() if done is not None}
     for one in found.evidence:
-        for invoke, done in filter(None, map(calls.get, list_lost_writes(one))):
+        for invoke, done in filter(None, map(calls.get, one.details.get("sends") or list_lost_writes(one))):
             had_time = any(state.begin_ns <= done.time < state.end_ns - seconds * 1e9 for state in calm)
             if (had_time or not bounds) and not any(loss.covers(invoke, done) for loss in losses):
                 why = f"no fault came in the {seconds:g} s within which it had to be synced"

@@ -6,7 +6,7 @@ Rules
    history (`weakening.py`). That is checked up to each fault that opens a window, and up to the run's end.
    An application's checks come only at the end (`applications.py`). The checker's doubts count too.
 2. A window that permits anything ends those checks, and the verdict says what was not judged. So does a loss
-   in a history that cannot be weakened.
+   in a history that cannot be weakened, but locks are judged again from the recovery on (`holds.py`).
 3. What a fault cannot have caused counts in any case (`causes.py`).
 4. An exemption without `permits_loss` excuses only the outage (`outages.py`), and no violation.
 """
@@ -21,7 +21,7 @@ import numpy as np
 from msgspec import structs
 
 from splitbrain.harness.history import FAIL, OK, History
-from splitbrain.harness.judge import applications, causes, remarks
+from splitbrain.harness.judge import applications, causes, holds, remarks
 from splitbrain.harness.judge.cutoff import is_sound_on_prefix
 from splitbrain.harness.judge.judgement import collect_sentences
 from splitbrain.harness.judge.operations import can_weaken, is_write
@@ -175,6 +175,11 @@ class _Violation:
             return invented
         if self._windows and end is None:
             return self._check_to_end()
+        has_locks = holds.has_locks(self._history)
+        if has_locks and (
+            later := holds.check_after_losses(self._checker, self._history, found, self._windows)
+        ):
+            return later
         if uncaused := causes.find_uncaused(self._history, self._terms, found, self._all):
             return uncaused
         if end is None:
@@ -188,6 +193,10 @@ class _Violation:
         if end.loss and end.loss.since_ns > -math.inf and not causes.names_lost_writes(found):
             why = f"The checker cannot tell which writes {end} has taken, so `loses` was not tested."
             return causes.doubt(found, "unbounded-loss", why)
+        if has_locks and all(one.loss for one in self._windows):
+            reason = f"The promise permits a loss in {end}, and the locks hold again after each recovery."
+            notes = [*self._notes, f"Locks from before {end} were not compared with later ones."]
+            return _allow(found, end.rule, reason, notes)
         notes = [*self._notes, f"What follows {end} was not judged by {found.checker}."]
         return _allow(found, end.rule, f"The promise does not cover what follows {end}.", notes)
 

@@ -66,14 +66,13 @@ class Exemption:
     recovers: bool = True
     """Whether the system still promises to recover. If not, a crash or an outage does not fail the run."""
     window_seconds: float | None = None
-    """How long a write may stay unsynced; None for no limit. In `set`, `stream` and `lifecycle`, a write must
-    survive the fault if that much time without any fault followed its acknowledgement."""
-    only_loses_writes: bool = False
-    """Whether the promise goes on after the fault, which may only take the writes before it. That is what a
-    system file's `unless` means, and `window_seconds` is then its `loses`."""
-    covers_clean_stops: bool = True
-    """Whether a graceful stop that ends with status 0 counts as a crash. For a system file it does not. A
-    loss in such a stop then breaks the promise if `window_seconds` is set, and is otherwise a finding."""
+    """How long a write may stay unsynced, as a system file's `loses` says; None for no limit."""
+    only_loses_writes: bool = True
+    """Whether the promise goes on after the fault, which may only take the writes before it. False permits
+    any anomaly, as corrupt files do. `window_seconds` then holds only in `set`, `stream` and `lifecycle`."""
+    covers_clean_stops: bool = False
+    """Whether a graceful stop that ends with status 0 counts as a crash. If not, a loss in such a stop breaks
+    the promise if `window_seconds` is set, and is otherwise a finding."""
     permits_loss: bool = True
     """False if the fault only ends the duty to recover, with `recovers=False`. All data must then last."""
 
@@ -121,8 +120,7 @@ class Promise:
     totally_available: bool = False
     """Whether every node must keep serving while it is cut off from the others."""
     unless: tuple[Exemption, ...] = ()
-    """Faults that end the promise. A violation is `allowed` if it follows such a fault in the history.
-    `Exemption.only_loses_writes` narrows that."""
+    """Faults in which the system may lose acknowledged writes. Such a loss is `allowed`."""
     durable_reads: bool = True
     """Whether a write is durable once a read has shown it. If not, a set or register may lose a write that
     was read but never acknowledged."""

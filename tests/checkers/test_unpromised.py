@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
 import pytest
@@ -17,8 +18,9 @@ from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.systems import Exemption, Promise
 
 NODES = ("n1", "n2", "n3")
-CRASH, POWER_CUT = Exemption("crash"), Exemption("power cut")
-TWO_CRASHES, PRIMARY = Exemption("crash", count=2), Exemption("crash", nodes=("n1",))
+broad = partial(Exemption, only_loses_writes=False, covers_clean_stops=True)
+CRASH, POWER_CUT = broad("crash"), broad("power cut")
+TWO_CRASHES, PRIMARY = broad("crash", count=2), broad("crash", nodes=("n1",))
 
 
 def counter(shown: int) -> History:
@@ -188,9 +190,9 @@ def test_a_fault_that_ends_the_promise_of_recovery_excuses_only_later_crashes(at
 )
 def test_a_window_excuses_only_the_writes_that_had_no_time_to_sync(between, left, expected) -> None:
     steps = ("add", 1), *between, ("add", 2), *fault("kill", "n1"), ("read", left)
-    assert check(Exemption("crash", window_seconds=2), *steps).valid == expected
+    assert check(broad("crash", window_seconds=2), *steps).valid == expected
 
 
 def test_a_window_does_not_bound_the_loss_from_a_damaged_disk():
     steps = ("add", 1), ("add", 2), *fault("disk", "n1"), *fault("kill", "n1"), ("read", [2])
-    assert check(Exemption("crash", window_seconds=2), *steps).valid == "allowed"
+    assert check(broad("crash", window_seconds=2), *steps).valid == "allowed"

@@ -113,7 +113,9 @@ def test_only_the_nodes_that_were_killed_count_for_an_exemption(tmp_path):
         await append_until_killed(run.probes)
         assert (await run.inject("stop-syscall"))["missed"] == ["n2", "n3"]
         for count, valid in ((1, "allowed"), (2, "invalid")):
-            checker = FaultExemptionWrapper(Lost(), [Exemption("crash", count=count)], NODES)
+            checker = FaultExemptionWrapper(
+                Lost(), [Exemption("crash", count=count, only_loses_writes=False)], NODES
+            )
             assert checker.check(run.history).valid == valid
 
     run_on_probes(tmp_path, "syscall", scenario)

@@ -129,6 +129,9 @@ def _upgrade_test(test: _Fields, version: int) -> None:
         test["judging"]["judges_mismatches"] = False
     if version < 5:
         test["origin"] = test.get("origin") or UNKNOWN_ORIGIN
+    if version < 6 and (promise := (test.get("said") or {}).get("promise")):
+        broad = {"only_loses_writes": False, "covers_clean_stops": True}
+        promise["unless"] = [broad | exemption for exemption in promise.get("unless", ())]
     if version < 8:
         add_declarations(test)
 

@@ -207,9 +207,7 @@ def _read_exemptions(reader: Reader, promise: _Promise, key: str) -> tuple[Exemp
             "partitions and pauses, and `survives` leaves a kind of fault out",
         )
     seconds = None if promise.loses is None else reader.read_seconds(promise.loses, f"{key}.loses")
-    return (
-        Exemption(promise.unless, window_seconds=seconds, only_loses_writes=True, covers_clean_stops=False),
-    )
+    return (Exemption(promise.unless, window_seconds=seconds),)
 
 
 def _list_unconnected_services(content: Mapping[str, Any], tables: Mapping[str, Any]) -> Iterator[str]:

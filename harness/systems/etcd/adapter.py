@@ -65,7 +65,10 @@ PERMISSIONS = Promise(
 )
 LIFECYCLE = Promise("Completed updates, deletions and revocations are durable", GUARANTEES)
 UNSYNCED = Exemption(
-    "power cut", "etcd documentation, Configuration options: unsafe-no-fsync", recovers=False
+    "power cut",
+    "etcd documentation, Configuration options: unsafe-no-fsync",
+    recovers=False,
+    only_loses_writes=False,
 )
 
 CLIENT_PORT = 2379

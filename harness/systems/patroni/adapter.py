@@ -72,7 +72,9 @@ class Patroni(postgres.Postgres):
         if _is_parameter_off(options, "synchronous_commit"):
             unless.append(Exemption("crash", postgres.ASYNCHRONOUS))
         if _is_parameter_off(options, "fsync") or _is_parameter_off(options, "full_page_writes"):
-            unless.append(Exemption("power cut", postgres.NON_DURABLE, recovers=False))
+            unless.append(
+                Exemption("power cut", postgres.NON_DURABLE, recovers=False, only_loses_writes=False)
+            )
         if len(list_database_nodes(options)) == 1:  # there is no failover
             return dict.fromkeys(("set", "register"), replace(postgres.FRESH, unless=tuple(unless)))
         kept = Promise(

@@ -293,9 +293,10 @@ def _list_exemptions(options: Options, workload: str) -> tuple[Exemption, ...]:
     found = []
     # A crash loses only the last commits, each as a whole, so the total of a bank stays the same.
     if _has_asynchronous_commits(options) and workload != "bank":
-        found.append(Exemption("crash", ASYNCHRONOUS, nodes=options.nodes[:1], only_loses_writes=True))
+        found.append(Exemption("crash", ASYNCHRONOUS, nodes=options.nodes[:1]))
     if _is_parameter_off(options, "fsync") or _is_parameter_off(options, "full_page_writes"):
-        found.append(Exemption("power cut", NON_DURABLE, recovers=False))  # the files may be corrupt
+        # The files may be corrupt.
+        found.append(Exemption("power cut", NON_DURABLE, recovers=False, only_loses_writes=False))
     return tuple(found)
 
 

@@ -40,9 +40,17 @@ PROGRAM = Path(__file__).with_name("node.py")
 """Read as text, because the harness's own interpreter may lack the library."""
 
 RAFT = "PySyncObj's README: log replication by the Raft protocol"
-UNSYNCED = Exemption("power cut", "https://github.com/bakwc/PySyncObj/issues/84", recovers=False)
+UNSYNCED = Exemption(
+    "power cut", "https://github.com/bakwc/PySyncObj/issues/84", recovers=False, only_loses_writes=False
+)
 """The library never syncs its journal."""
-IN_MEMORY = Exemption("crash", "PySyncObj documentation, SyncObjConf.journalFile", recovers=False)
+IN_MEMORY = Exemption(
+    "crash",
+    "PySyncObj documentation, SyncObjConf.journalFile",
+    recovers=False,
+    only_loses_writes=False,
+    covers_clean_stops=True,
+)
 
 _FILES = {"journalFile": "data/journal", "fullDumpFile": "data/dump"}
 _REQUIRED = {"autoTick": True, "dynamicMembershipChange": True}

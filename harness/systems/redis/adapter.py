@@ -116,17 +116,12 @@ class Redis(System):
             alone = Promise("One server is linearizable", PERSISTENCE, "linearizable", unless=unless)
             if collect_setting_values(options, "maxmemory-policy", "noeviction") != {"noeviction"}:
                 alone = Promise("An acknowledged write is not evicted", EVICTION, "linearizable", given=False)
-            # A restart replays the beginning of the log, so it only loses the latest writes.
-            narrow = replace(
-                alone, unless=tuple(replace(one, only_loses_writes=True) for one in alone.unless)
-            )
             # The collections' checkers cannot tell which write was lost.
             lax = replace(alone, unless=tuple(replace(one, window_seconds=None) for one in alone.unless))
             return {
-                **dict.fromkeys(("register", "counter", "ids"), narrow),
+                **dict.fromkeys(("register", "counter", "ids"), alone),
                 **dict.fromkeys(COLLECTIONS, lax),
-                "set": narrow,
-                "lifecycle": alone,
+                **dict.fromkeys(("set", "lifecycle"), alone),
             }
         return {
             "lifecycle": Promise("Updates and deletions survive a failover", source, given=False),

@@ -47,7 +47,10 @@ INTERNALS = "ZooKeeper documentation, Internals: Consistency Guarantees"
 RECIPES = "ZooKeeper documentation, Recipes and Solutions: Locks"
 GUIDE = "ZooKeeper documentation, Programmer's Guide: Sequence Nodes"
 UNSYNCED = Exemption(
-    "power cut", "ZooKeeper documentation, Administrator's Guide: Unsafe Options", recovers=False
+    "power cut",
+    "ZooKeeper documentation, Administrator's Guide: Unsafe Options",
+    recovers=False,
+    only_loses_writes=False,
 )
 
 SCRIPT = "/usr/share/zookeeper/bin/zkServer.sh"

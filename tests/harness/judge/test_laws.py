@@ -110,8 +110,8 @@ class Finds:
 
 KILL, CROWDED = fault("kill"), [Problem("crowded", "Saturated.", code="saturated")]
 STALE = [*adds(1, 2), read(1), read(1, 2)]
-LOCKED = [("acquire", 1), *KILL, ("acquire", 2)]
-BROAD = Terms(NODES, unless=[Exemption("crash")])
+OFFSETS = [("commit", 1), *KILL, ("commit", 2)]
+BROAD = Terms(NODES, unless=[Exemption("crash", only_loses_writes=False, covers_clean_stops=True)])
 BOTH = unless(loses=1, survives={"db": ("kill",)})
 TWO_FAULTS = [*adds(*range(4)), *KILL, *adds(*range(4, 12)), *fault("pause")]
 APART = {"unconnected": ("db",)}
@@ -182,8 +182,8 @@ CASES = {
     "a declared, unsurvived fault": ("allowed", unsurvived(), lose_in(*fault("own", acts_like=["pause"]))),
     "a crash of an unused service": ("invalid", unless(**APART), lose_in(*fault("kill", read(1)))),
     "a crash that stopped the clients": ("allowed", unless(**APART), lose_in(*KILL)),
-    "a lock after a loss": ("allowed", unless(), LOCKED, (), Finds("overlap")),
-    "a lock after a bounded loss": ("unknown", unless(loses=2), LOCKED, (), Finds("overlap")),
+    "an offset after a loss": ("allowed", unless(), OFFSETS, (), Finds("overlap")),
+    "an offset after a bounded loss": ("unknown", unless(loses=2), OFFSETS, (), Finds("overlap")),
     "an assertion without a time": ("unknown", unsurvived(), KILL, (), Finds("failed-assertion")),
     "an old loss, and then an unsurvived pause": (
         "unknown",
@@ -241,7 +241,7 @@ def test_outcome(name):
 
 
 def test_the_result_says_what_an_exemption_kept_from_being_judged():
-    assert judge(*CASES["a lock after a loss"][1:]).untested == [
+    assert judge(*CASES["an offset after a loss"][1:]).untested == [
         "What follows the fault kill at 1.0 s was not judged by own."
     ]
 

@@ -79,7 +79,7 @@ def describe(verdict):
         ([*ALL, 5], {}, "invalid repeated"),
         ([*WITHOUT_NEWEST, 4], {}, "invalid repeated"),
         (WITHOUT_NEWEST, {"refused": 4}, "invalid refused"),
-        ([*WITHOUT_NEWEST[:-1], 4], {}, "invalid missing repeated"),
+        ([*WITHOUT_NEWEST[:-2], 11, 4], {}, "invalid missing repeated"),
         (WITHOUT_NEWEST, {"audit": None}, "unknown check-did-not-run"),
         (WITHOUT_NEWEST, {"audit": [[5]]}, "allowed missing not-empty"),
         (WITHOUT_NEWEST, {"audit": [[5], [11]]}, "invalid not-empty"),
@@ -162,11 +162,11 @@ def test_a_loss_that_a_kill_explains_is_not_blamed_on_a_stop(status):
 @pytest.mark.parametrize(
     ("exemption", "listed"),
     [
-        (Exemption("crash"), [*ALL, 5]),
-        (Exemption("crash", window_seconds=3, only_loses_writes=True), WITHOUT_NEWEST),
+        (Exemption("crash", only_loses_writes=False, covers_clean_stops=True), [*ALL, 5]),
+        (Exemption("crash", window_seconds=3, covers_clean_stops=True), WITHOUT_NEWEST),
     ],
 )
-def test_an_exemption_in_python_still_covers_a_stop(exemption, listed):
+def test_an_exemption_in_python_can_cover_a_stop(exemption, listed):
     verdict = judge(
         Terms(NODES, unless=[exemption]), record_shop(listed, fault("terminate", "exit status 0"))
     )
