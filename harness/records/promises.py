@@ -107,7 +107,7 @@ class Promise:
     source: str = ""
     """The document that gives the guarantee, such as a page of the system's manual."""
     model: str | None = None
-    """The consistency model to check; None for the workload's strictest. Registers and sets accept
+    """The consistency model to check; None for the workload's default. Registers and sets accept
     "linearizable" and "consistent-prefix" (reads may be stale). They and counters accept "eventual" (the
     nodes agree within the time to recover). Transactions accept the models of
     docs/reference/transactions.md, such as "snapshot-isolation"."""

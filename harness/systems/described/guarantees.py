@@ -228,7 +228,7 @@ def _list_unconnected_services(content: Mapping[str, Any], tables: Mapping[str, 
 
 def _describe_promise(workload: str, model: str | None) -> str:
     """Return a promise in words that the program's authors understand, with the model that selects it."""
-    named = model or f"its strictest model, the default of `promises.{workload}.model`"
+    named = model or f"the default of `promises.{workload}.model`"
     profile = find_profile(workload)
     if not profile.guarantee:
         return f"The workload {workload} holds under {named}"
