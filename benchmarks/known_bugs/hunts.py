@@ -16,7 +16,7 @@ from typing import IO
 
 from benchmarks.known_bugs.releases import Release
 from benchmarks.known_bugs.results import Failure, Result
-from benchmarks.known_bugs.rows import Row
+from benchmarks.known_bugs.rows import Row, read_results_with_lines
 from splitbrain.harness import registry, store
 from splitbrain.harness.campaigns.hunt.space import build_trial_space
 from splitbrain.harness.campaigns.index.hunt import summarize
@@ -176,7 +176,7 @@ class Hunt:
                             seen.add(run.folder)
                             directory = self._directory / run.folder
                             self._check_version(directory)
-                            yield directory, store.read_results(directory)
+                            yield directory, read_results_with_lines(directory)
         if not self.is_finished:
             raise HuntError(
                 f"the repeats on {self._release} ended early, with exit code {process.returncode}"
@@ -203,7 +203,7 @@ class Hunt:
         for seconds, directory, options in sorted(self._list_reported_runs()):
             if directory not in self._results:
                 self._check_version(Path(directory))
-                self._results[directory] = store.read_results(Path(directory))
+                self._results[directory] = read_results_with_lines(Path(directory))
             evidence = row.find_symptom(self._results[directory])
             if evidence is not None and row.has_trigger(options) and row.is_logged_in(Path(directory)):
                 yield Failure(seconds=seconds, options=options, evidence=evidence, run=directory)

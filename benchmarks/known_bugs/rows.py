@@ -9,6 +9,8 @@ from pathlib import Path
 
 from benchmarks.known_bugs.releases import Release
 from splitbrain.checkers._common.describe import slugify
+from splitbrain.harness import store
+from splitbrain.harness.log_errors.traces import reread_error
 from splitbrain.harness.store import Results
 
 
@@ -53,6 +55,16 @@ class Row:
         if self.unless and any(re.match(self.unless, line) for line in lines):
             return None
         return next((line for line in lines if re.match(self.symptom, line)), None)
+
+
+def read_results_with_lines(run: Path) -> Results:
+    """Read a run's results, with the lines of those logged errors that a pass only names."""
+    results = store.read_results(run)
+    for at, error in enumerate(results.log_findings):
+        if error.line and not error.excerpt and (path := run / "nodes" / error.node / "log").exists():
+            with path.open("rb") as log:
+                results.log_findings[at] = reread_error(log, error)
+    return results
 
 
 def describe_failures(results: Results) -> Iterator[str]:

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from benchmarks.known_bugs.rows import Row
+from benchmarks.known_bugs.rows import Row, read_results_with_lines
 from splitbrain.harness import store
 from splitbrain.harness.campaigns.index.hunt import summarize
 from splitbrain.harness.store.night import NightRecord
@@ -32,7 +32,7 @@ def score_row(row: Row, directory: Path) -> Score:
     score = Score(row, directory)
     runs = {path.parent for path in directory.rglob("verdicts.json")}
     for run in sorted(filter(row.is_logged_in, runs), key=lambda run: run.name):
-        results, judging = store.read_results(run), store.read_test_record(run).judging
+        results, judging = read_results_with_lines(run), store.read_test_record(run).judging
         if judging is not None and judging.safety_only:
             score.others["under excluded faults"] += 1
         elif run.name == "portability":  # it is not red

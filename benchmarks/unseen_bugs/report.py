@@ -9,7 +9,7 @@ from pathlib import Path
 from benchmarks.known_bugs.hunts import Hunt
 from benchmarks.known_bugs.releases import Release
 from benchmarks.known_bugs.results import Failure
-from benchmarks.known_bugs.rows import Row
+from benchmarks.known_bugs.rows import Row, read_results_with_lines
 from splitbrain.harness import store
 from splitbrain.harness.campaigns.index.failures import FailureGroup, format_duration
 from splitbrain.harness.campaigns.index.hunt import summarize
@@ -61,7 +61,7 @@ def _run_control(row: Row, failure: Failure, root: Path, checkout: Path) -> Cont
     directory = root.joinpath("controls", row.fixed.name, *original.parts[-2:])
     for number in range(2 * _CONTROL_RUNS):  # up to half of the runs may end without a verdict
         run = Hunt(row.fixed, directory / str(number), "", checkout).run_once(failure)
-        results = store.read_results(run)
+        results = read_results_with_lines(run)
         if row.find_symptom(results) is not None and row.is_logged_in(run):
             control.same += 1
         elif results.outcome in store.KEPT:

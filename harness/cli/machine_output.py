@@ -8,7 +8,8 @@ these:
     keys, symptoms          the failures that count, with the likely cause first; their English names
     allowed_keys            the anomalies that the promise or an exemption permits
     findings                each finding's title, with its sentence
-    log_findings            each logged error: kind, name, message, frame, node, line, count, excerpt
+    log_findings            each logged error: kind, name, message, frame, node, line, count, excerpt;
+                            unless the run has failed, the message is the name, and the excerpt is empty
 
 In verdicts.json, a failure that does not count has an `excuse`, with a `rule`, a `reason` and a `kind`. The
 kind is "exemption" if the failure is permitted, whether by a declaration or by a built-in rule, and "doubt"

@@ -205,6 +205,7 @@ def _fit_to_checkout(image: Path, header: Header, file: Path) -> Header:
 
 
 def _write_file(image: Path, file: Path) -> None:
+    file.touch(0o600)  # it has the nodes' files
     with gzip.open(file, "wb", compresslevel=6) as stream:
         stream.write(b"%s%d\n" % (_MAGIC, formats.CRASH_IMAGE))
         stream.writelines(journal.encode(*record) for record in journal.take_snapshot(str(image)))

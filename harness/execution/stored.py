@@ -6,7 +6,6 @@ The index is left to the caller, because a hunt updates it once for many runs.
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TextIO
@@ -26,7 +25,7 @@ from splitbrain.harness.history import History
 from splitbrain.harness.results import write_results_and_report
 from splitbrain.harness.run.checking import needs_rerun_at_normal_speed
 from splitbrain.harness.runner import CheckedRun, Run, run_and_check, write_record
-from splitbrain.harness.store import Results
+from splitbrain.harness.store import Results, paths
 from splitbrain.harness.store.run_directory import CRASH_IMAGE
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.capabilities import DISK_JOURNAL
@@ -136,10 +135,8 @@ def _write_scenario(checked: CheckedRun, file: Path, terminal: TextIO) -> None:
     from splitbrain.harness.scenarios import files, running
 
     try:
-        file.write_bytes(files.encode(running.record_scenario(checked).scenario))
+        paths.write_atomically(file, files.encode(running.record_scenario(checked).scenario))
     except OSError as error:
-        with suppress(OSError):
-            file.unlink()  # it may be half written
         terminal.write(
             f"warning: cannot write {file}: {error.strerror or error}. "
             "The run cannot be replayed; repeat it with another --store.\n"

@@ -87,6 +87,7 @@ def save(history: Path, lines: tuple[int, int], events: EventData) -> None:
     path = get_cache_path(history)
     temporary = path.with_name(f".{path.name}.{os.getpid()}")
     try:
+        temporary.touch(history.stat().st_mode & 0o666)  # it is as private as the history
         temporary.write_bytes(_encode_cache(lines, events))
         temporary.replace(path)
     except OSError:

@@ -17,7 +17,8 @@ class LoggedError(msgspec.Struct, kw_only=True, frozen=True):
     name: str
     """What the error's occurrences have in common, such as "NullPointerException in Leader.propose"."""
     message: str
-    """The error in the program's words. Of chained exceptions, this is the root cause."""
+    """The error in the program's words, or its name if no failure cites it. Of chained exceptions, this is
+    the root cause."""
     frame: str = ""
     """The innermost function outside the language's runtime and standard library."""
     node: str = ""
@@ -26,7 +27,7 @@ class LoggedError(msgspec.Struct, kw_only=True, frozen=True):
     count: int = 1
     """The number of occurrences, on all nodes."""
     excerpt: str = ""
-    """The first lines of the first occurrence."""
+    """The first lines of the first occurrence, if a failure cites it."""
     former_name: str = ""
     """The name that release 0.3.0 gave to this crash, if it was another one and the run needed it."""
     previous_name: str = ""
@@ -39,7 +40,9 @@ class LoggedError(msgspec.Struct, kw_only=True, frozen=True):
     @property
     def title(self) -> str:
         """The message and the frame, in one line."""
-        return f"{self.message} (in {self.frame})" if self.frame else self.message
+        return (
+            f"{self.message} (in {self.frame})" if self.frame and self.message != self.name else self.message
+        )
 
     @property
     def occurrences(self) -> str:

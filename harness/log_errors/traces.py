@@ -8,6 +8,8 @@ from dataclasses import dataclass, field
 from itertools import islice, tee
 from typing import BinaryIO
 
+from msgspec.structs import replace
+
 from splitbrain.harness.log_errors.formats import (
     EXPECTED,
     FORMATS,
@@ -25,6 +27,7 @@ from splitbrain.harness.log_errors.lines import (
     find_marked_lines,
     read_line_before,
     read_lines,
+    read_raw_lines,
 )
 from splitbrain.harness.log_errors.messages import NAME_MAX, mask_operands, remove_prefix, shorten_name
 from splitbrain.harness.log_errors.names import choose_frame, name_error, summarize_message
@@ -134,6 +137,16 @@ def find_traces(file: BinaryIO, begin: int = 0) -> Iterator[Trace]:
         held = trace
     if held:
         yield held
+
+
+def reread_error(log: BinaryIO, error: LoggedError) -> LoggedError:
+    """Return an error of which the results have only the name, with its message and lines from the log."""
+    trace = next((one for one in find_traces(log) if one.lines[-1].number >= error.line), None)
+    if trace is not None and (trace.reason or trace.lines[0]).number <= error.line:
+        found = trace.to_record(error.node, ())
+        return replace(error, message=found.message, excerpt=found.excerpt)
+    line = next((_shorten(text) for number, text in read_raw_lines(log) if number == error.line), "")
+    return replace(error, message=line or error.message, excerpt=line)
 
 
 def read_stack_after(lines: Sequence[LogLine]) -> Trace | None:

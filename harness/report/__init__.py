@@ -3,7 +3,7 @@
 Rules
 -----
 1. The page needs no network and cannot use one. Its Content-Security-Policy forbids every request, and
-   allows only the embedded scripts, by their hashes.
+   allows only the embedded scripts, by their hashes, and the file of `private_logs`.
 2. The verdict comes first, as plain HTML that needs no script. So does the evidence, as SVG. Charts are
    drawn when the browser is idle.
 3. Values from clients, logs and nemeses are never treated as markup. The template escapes them, and the

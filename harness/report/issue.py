@@ -27,7 +27,7 @@ from splitbrain.harness.report.expectations import describe_load
 from splitbrain.harness.report.formatting import format_seconds, pluralize
 from splitbrain.harness.report.issue_files import FILE as FILE
 from splitbrain.harness.report.issue_files import map_issue_paths
-from splitbrain.harness.report.key_log_lines import choose_key_lines
+from splitbrain.harness.report.key_log_lines import LINE_LENGTH_MAX, choose_key_lines
 from splitbrain.harness.report.markdown import Document
 from splitbrain.harness.report.operation_table import OperationRow, list_nearest_rows
 from splitbrain.harness.report.reproduction import describe_client, list_injection_hints
@@ -59,7 +59,6 @@ _ISSUES_MAX = 6
 _FILE_LENGTH_MAX = 20_000
 _STEP_LENGTH_MAX = 600
 _VARIANTS_MAX = 20
-_LOG_LINE_MAX = 350
 _PLACES = {
     "netns": "processes on one machine, each node in its own network namespace",
     "docker": "Docker containers",
@@ -335,12 +334,10 @@ def _add_logs(text: Document, analysis: Analysis, story: Story) -> None:
         text.add_code(error.excerpt)
     if story.errors and (first := story.errors[0]).last_entries:
         text.add_paragraph(f"The last entries that {first.node} logged before it exited, one line of each:")
-        text.add_code(first.last_entries, line_max=_LOG_LINE_MAX)
+        text.add_code(first.last_entries, line_max=LINE_LENGTH_MAX)
     if lines := choose_key_lines(analysis.logs, story):
         text.add_paragraph("Selected lines from the time of the faults and the failure, one of each kind:")
-        times = ["" if one.at is None else f" at {format_seconds(one.at)}" for one in lines]
-        quoted = (f"[{one.node}{at}] {one.text}" for one, at in zip(lines, times, strict=True))
-        text.add_code("\n".join(quoted), line_max=_LOG_LINE_MAX)
+        text.add_code("\n".join(map(str, lines)), line_max=LINE_LENGTH_MAX)
     elif not errors:
         text.add_paragraph("No unusual line was found." if analysis.logs else "The nodes left no logs.")
 

@@ -11,10 +11,12 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from splitbrain.harness.report.formatting import format_seconds
 from splitbrain.harness.report.logs import LEVELS, Log
 from splitbrain.harness.report.story import Story
 
 LINES_MAX = 12
+LINE_LENGTH_MAX = 350
 _NEAR_SECONDS = 3.0
 _VARIABLE = re.compile(r"\w*\d\w*")
 _WHOLE_SECONDS = re.compile(r"\d:\d\d:\d\d(?![.,:]\d)")
@@ -25,6 +27,10 @@ class QuotedLine(NamedTuple):
     at: float | None
     node: str
     text: str
+
+    def __str__(self) -> str:
+        time = "" if self.at is None else f" at {format_seconds(self.at)}"
+        return f"[{self.node}{time}] {self.text}"
 
 
 def choose_key_lines(logs: Sequence[Log], story: Story) -> list[QuotedLine]:

@@ -1,13 +1,19 @@
 "use strict";
 // Draws the nodes' logs: all on one timeline with the faults, and each on its own. Log text is only set as text.
-window.drawLogs = (logs, moments, hasCharts) => {
+window.drawLogs = ({logs = [], excerpts, moments}, hasCharts) => {
   const PAGE = 150;  // rows of the timeline that are added at a time
   // The timeline shows a line's time and level itself, so a JSON line can begin with its message.
   const JSON_PREFIX = /^\{"level":"\w+","ts":"[^"]*",(?:"(?:logger|caller)":"[^"]*",)*"msg":(.*)\}$/;
   const $ = (selector) => document.querySelector(selector);
   const all = (selector) => [...document.querySelectorAll(selector)];
   const LEVELS = all("#level option").slice(1).map((option) => option.textContent.split(" ")[0]);
-  if (!logs.length) return;
+  if (!logs.length) {
+    all("[data-logs-at]").forEach((button) => button.addEventListener("click", () => $("#logs").scrollIntoView()));
+    return;
+  }
+  $("#absent-logs")?.remove();
+  $("#present-logs").hidden = false;
+  all("[data-excerpt]").forEach((code) => { code.textContent = excerpts[code.dataset.excerpt] || code.textContent; });
 
   function make(tag, text, className = "") {
     return Object.assign(document.createElement(tag), {textContent: text, className});

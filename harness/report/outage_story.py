@@ -24,7 +24,7 @@ from splitbrain.harness.report.findings import Finding
 from splitbrain.harness.report.logs import Log
 from splitbrain.harness.report.outage_evidence import OutageEvidence, find_outage_evidence
 from splitbrain.harness.report.run_files import StoredRun
-from splitbrain.harness.store import Results
+from splitbrain.harness.store import FAILED, Results
 from splitbrain.harness.verdict import Evidence
 
 _NODES_MAX = 3
@@ -209,9 +209,10 @@ def _describe_nodes(
     """Yield for the first nodes whether they ran between the two times, and their last words."""
     assert run.history is not None
     is_at_end = until * 1e9 >= get_service_account(run.history).periods[-1].begin_ns
+    has_failed = run.results is not None and run.results.outcome in FAILED  # a pass quotes no log
     for node in nodes[:_NODES_MAX]:
         log = next((log for log in logs if log.node == node and not log.error), None)
-        words = _describe_last_line(log, math.inf if is_at_end else until) if log else ""
+        words = _describe_last_line(log, math.inf if is_at_end else until) if log and has_failed else ""
         if clauses := [*filter(None, [_describe_process(run, node, since, until, spans), words])]:
             yield f"{node} {', and '.join(clauses)}."
 

@@ -1,5 +1,5 @@
 "use strict";
-// Draws the charts of a report. Everything it shows was put into the page; it requests nothing.
+// Draws the charts of a report. Everything it shows was put into the page, or into its private logs.
 //
 // The charts share one range of time (`span`). Each time it changes, the operations within it are reduced to
 // what the pixels can show: all operations are looked at, so this is exact, and 100,000 of them take
@@ -26,8 +26,8 @@
     return found;
   }
 
-  async function unpack(id) {
-    const packed = new Blob([bytes(document.getElementById(id).textContent)]);
+  async function unpack(base64) {
+    const packed = new Blob([bytes(base64)]);
     return new Response(packed.stream().pipeThrough(new DecompressionStream("gzip"))).text();
   }
 
@@ -262,7 +262,7 @@
 
   async function drawCharts() {
     const script = document.createElement("script");
-    script.textContent = await unpack("bokeh");
+    script.textContent = await unpack($("#bokeh").textContent);
     document.head.append(script);
     Bokeh.logger.set_level("warn");
     const doc = Bokeh.require("document/document").Document.from_json(data.charts);
@@ -345,7 +345,8 @@
   async function start() {
     if (document.readyState !== "complete") await new Promise((done) => addEventListener("load", done));
     await idle();
-    data = JSON.parse(await unpack("data"));
+    data = JSON.parse(await unpack($("#data").textContent));
+    if (window.privateLogs) Object.assign(data, JSON.parse(await unpack(window.privateLogs)));
     // A folded view has no width to draw in.
     const protocol = $("#protocol"), drawProtocol = () => window.drawProtocol(data.protocol);
     if (protocol?.open) drawProtocol(); else protocol?.addEventListener("toggle", drawProtocol, {once: true});
@@ -379,7 +380,7 @@
 
   const drawn = start().then(() => {
     performance.mark("drawn");
-    window.drawLogs(data.logs, data.moments, Boolean(span));
+    window.drawLogs(data, Boolean(span));
     page.dataset.state = "drawn";
     $("#logs").addEventListener("click", (event) => {
       const at = event.target.dataset?.at;

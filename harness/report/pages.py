@@ -22,21 +22,28 @@ _HERE = Path(__file__).parent
 
 
 def render(
-    template: Path, scripts: Mapping[str, str], styles: Path, *, live: bool = False, **content: Any
+    template: Path,
+    scripts: Mapping[str, str],
+    styles: Path,
+    *,
+    live: bool = False,
+    nonce: str = "",
+    **content: Any,
 ) -> str:
     """Render a Jinja template to a self-contained HTML page. `content` has the template's variables.
 
     The page embeds `scripts`, the style sheet `styles`, and the shared base.js and base.css. Its
-    Content-Security-Policy allows only these scripts, by their hashes, and forbids all requests. The
-    exception is a `live` page, which may send requests to the server that it came from.
+    Content-Security-Policy allows only these scripts, by their hashes, and forbids all requests. But a
+    `live` page may send requests to its own server, and a script with the `nonce` may come from a file.
     """
     from markupsafe import Markup
 
     scripts = {"base": (_HERE / "base.js").read_text(encoding="utf-8"), **scripts}
     style = (_HERE / "base.css").read_text(encoding="utf-8") + styles.read_text(encoding="utf-8")
+    sources = [_compute_csp_hash(script) for script in scripts.values() if script]
     policy = [
         "default-src 'none'",
-        "script-src " + " ".join(_compute_csp_hash(script) for script in scripts.values() if script),
+        " ".join(["script-src", *sources, *([f"'nonce-{nonce}'"] if nonce else [])]),
         "style-src 'unsafe-inline'",
         "img-src data:",
         *(["connect-src 'self'"] if live else []),
@@ -49,6 +56,7 @@ def render(
         .render(
             policy="; ".join(policy),
             live=live,
+            nonce=nonce,
             style=Markup(style),
             scripts={name: Markup(script) for name, script in scripts.items()},
             **content,

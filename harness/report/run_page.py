@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import gzip
+import hashlib
 import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -24,6 +25,7 @@ from splitbrain.harness.store import FAILED
 from splitbrain.harness.store.commands import format_published_command, make_command_portable
 from splitbrain.harness.store.coverage import collect_passing_findings, list_untested
 from splitbrain.harness.store.fallback import format_fallback_notices
+from splitbrain.harness.store.paths import LOGS
 from splitbrain.harness.store.public_files import PublicFiles
 from splitbrain.harness.store.signatures import list_symptom_keys
 
@@ -42,32 +44,45 @@ _HERE = Path(__file__).parent
 def write(directory: Path) -> Path:
     """Write `report.html` into a run's directory, and return its path. The run may be incomplete.
 
-    A failed run also gets `issue.md`. Raises NotADirectoryError if the directory is missing, and OSError if a
-    file cannot be written.
+    A failed run also gets `issue.md`, and the logs of a user's programs get a private file. Raises
+    NotADirectoryError if the directory is missing, and OSError if a file cannot be written.
     """
-    from splitbrain.harness.report import issue, story
+    from splitbrain.harness.report import issue, private_logs, story
 
     if embedded_run.is_restored(directory):  # a new report would lack the logs
         return directory / embedded_run.REPORT
     analysis = story.analyze(load(directory))
     has_failed = analysis.run.results is not None and analysis.run.results.outcome in FAILED
-    page = pages.write(directory / "report.html", _render(analysis, has_issue=has_failed))
+    is_private = private_logs.has_private_logs(analysis.run)
+    if is_private:
+        packed = _compress_to_base64(_encode_json(private_logs.collect_logs(analysis)))
+        pages.write(directory / LOGS, f'window.privateLogs = "{packed}";\n')
+    page = pages.write(
+        directory / "report.html", _render(analysis, has_issue=has_failed, has_logs=not is_private)
+    )
     issue.write_issues(analysis)
     return page
 
 
 def render_page(run: StoredRun) -> str:
-    """Render the run's report as HTML."""
+    """Render the run's report as HTML. It has the logs, so it must not be published."""
     from splitbrain.harness.report import story
 
-    return _render(story.analyze(run), has_issue=False)
+    return _render(story.analyze(run), has_issue=False, has_logs=True)
 
 
-def _render(analysis: Analysis, *, has_issue: bool) -> str:
-    from splitbrain.harness.report import extent, figures, responses
+def _render(analysis: Analysis, *, has_issue: bool, has_logs: bool) -> str:
+    from splitbrain.harness.report import extent, figures, key_log_lines, private_logs, responses
 
     run = analysis.run
     data, shown = _build_report_content(analysis)
+    if has_logs:
+        data |= private_logs.collect_logs(analysis)
+    is_citing = has_issue and not has_logs
+    cited = (
+        key_log_lines.choose_key_lines(analysis.logs, analysis.story) if is_citing and analysis.story else []
+    )
+    packed = _compress_to_base64(_encode_json(data))
     bokeh = figures.read_bokeh_script() if "charts" in data else ""
     word, tone, why = formatting.build_headline(run.subject)
     outcome = run.subject.outcome if run.subject else "unknown"
@@ -85,6 +100,9 @@ def _render(analysis: Analysis, *, has_issue: bool) -> str:
         _HERE / "page.html",
         {**scripts, "bokeh": bokeh},
         _HERE / "page.css",
+        nonce="" if has_logs else hashlib.sha256(packed.encode()).hexdigest()[:32],
+        logs_file="" if has_logs else LOGS,
+        cited_lines=[str(line)[: key_log_lines.LINE_LENGTH_MAX] for line in cited],
         run=run,
         test=run.test,
         results=run.results,
@@ -113,7 +131,7 @@ def _render(analysis: Analysis, *, has_issue: bool) -> str:
         if run.test is not None
         else "",
         bokeh=_compress_to_base64(bokeh.encode()),
-        data=_compress_to_base64(_encode_json(data)),
+        data=packed,
         protocol=data.get("protocol"),
         carried=embedded_run.pack_public_files(run.files or PublicFiles(run.directory)),
         texts=read_source_and_config_files(run),
@@ -212,11 +230,6 @@ def _build_report_content(analysis: Analysis) -> tuple[dict[str, Any], dict[str,
         accused = findings[-1].nodes if findings else ()
         data["protocol"]["home"] = overview.topology.find_datacenter(next(iter(accused or run.nodes), ""))
     shown["levels"] = logs.LEVELS
-    data["logs"] = [
-        {"node": log.node, "lines": log.lines, "levels": log.levels, "times": log.times, "path": log.path,
-         "uncertain": log.uncertain, "gaps": {line: formatting.format_size(size) for line, size in log.gaps}}
-        for log in found
-    ]  # fmt: skip
     return data, shown
 
 

@@ -337,7 +337,7 @@ def will_restart(cluster: Cluster, node: str) -> bool:
 
 def _quote_cause(crash: _Crash) -> str:
     error = crash.cause.error
-    return f"; nodes/{crash.exit.node}/log:{error.line}: {error.title}" if error.line else ""
+    return f"; nodes/{crash.exit.node}/log:{error.line}: {error.name}" if error.line else ""
 
 
 def _report_tolerated_exits(cluster: Cluster, crashes: list[_Crash], problems: Problems) -> None:

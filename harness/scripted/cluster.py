@@ -440,6 +440,7 @@ class ScriptedCluster:
         is_json = body is not None and not isinstance(body, bytes)
         content = json.dumps(body).encode() if is_json else body or b""
         all_headers = {**({"Content-Type": "application/json"} if is_json else {}), **(headers or {})}
+        self._session.note_secrets(f"{path}\n{json.dumps(all_headers)}\n{content.decode(errors='replace')}")
         operation = RequestOperation(next(self._session.processes), method, None, path)
         sent = content.decode(errors="replace") if isinstance(body, bytes) else body
         self._bodies[operation.process, False] = copy_as_json(sent)

@@ -26,6 +26,8 @@ from splitbrain.harness.history import History
 from splitbrain.harness.runner import Run, run_and_check
 from splitbrain.harness.scripted.nemesis import PendingOperation, ScriptedFaults
 from splitbrain.harness.scripted.turns import SANDBOX_LOCK, Turns
+from splitbrain.harness.secrecy.context import list_request_secrets
+from splitbrain.harness.secrecy.process import get_run_secrets
 from splitbrain.harness.store import KEPT, Results, TestRecord
 from splitbrain.harness.test import Environment
 from splitbrain.harness.workers.interrupts import stop_on_sigterm
@@ -75,6 +77,7 @@ class Session:
         self.has_finished = False
         self._was_misused = False
         self._signals = ExitStack()
+        self._directory: Path | None = None
         self._turns = Turns(world) if isinstance(world, Sim) else None
         self._lock = nullcontext() if self._turns is None else SANDBOX_LOCK
         self._outcome: Future[tuple[Path, Results]] = Future()
@@ -89,12 +92,22 @@ class Session:
                 self._outcome.set_result((root, run_and_check(run, None).results))
                 return
             directory, results = run_in_store(
-                run, Destination(root, review=self.review), TestSupervisor(terminal)
+                run,
+                Destination(root, began=self._note_directory, review=self.review),
+                TestSupervisor(terminal),
             )
             index.update_or_print_error(directory.parents[1], terminal)
             self._outcome.set_result((directory, results))
         except BaseException as error:
             self._outcome.set_exception(error)
+
+    def _note_directory(self, directory: Path) -> None:
+        self._directory = directory
+
+    def note_secrets(self, text: str) -> None:
+        """Hide the marked values of a request in the run's outputs. The system may repeat them unmarked."""
+        if self._directory and (secrets := get_run_secrets(self._directory)):
+            secrets.add(list_request_secrets(text))
 
     def start(self) -> None:
         """Start the cluster, and wait until it serves. Raises RunEnded, or the exceptions of

@@ -74,6 +74,26 @@ _NEXT = r"""(?:["']?,\s*+|["']?\n[ \t]*- |[ \t]++)"""
 _OWN_FLAG = r"(?:[^\n]|\n[ \t]*- ){0,200}?(?<![\w-])-"
 _PRIVATE_KEY = r"-----BEGIN [A-Z ]*PRIVATE KEY-----\s*((?s:.*?))\s*(?:-----END|\Z)"
 _URL_PASSWORD = r"://[^\s/:@]{0,200}:([^\s/]{1,500})@"
+TOKEN_FORMS = {
+    r"gh[pousr]_[A-Za-z\d]{30,}": ("ghp_", "gho_", "ghu_", "ghs_", "ghr_"),
+    r"github_pat_\w{30,}": ("github_pat_",),
+    r"gl(?:pat|dt|rt|cbt|ptt|ft|oas|agent|sa|c)[-_][\w.-]{20,}": (
+        *("glpat-", "gldt-", "glrt-", "glcbt-", "glptt-", "glft-", "gloas-", "glagent-"),  # GitLab
+        *("glsa_", "glc_"),  # Grafana
+    ),
+    r"A[KS]IA[A-Z\d]{16}\b": ("akia", "asia"),  # Amazon
+    r"AIza[\w-]{35}|ya29\.[\w-]{30,}|GOCSPX-[\w-]{28}": ("aiza", "ya29.", "gocspx-"),  # Google
+    r"(?:xox[abeprs]|xapp)-\d[\w-]{10,}": ("xox", "xapp-"),  # Slack
+    r"hooks\.slack\.com/\w+/[\w/]{20,}|discord(?:app)?\.com/api/webhooks/\d+/[\w-]+": ("hooks",),
+    r"(?:[rs]k_(?:live|test)|whsec)_[A-Za-z\d]{20,}": ("k_live_", "k_test_", "whsec_"),  # Stripe
+    r"sk-(?:(?:ant|proj|svcacct|admin)-[\w-]{30,}|[A-Za-z\d]{32,})": ("sk-",),  # Anthropic and OpenAI
+    r"SG\.[\w-]{22}\.[\w-]{43}": ("sg.",),  # SendGrid
+    r"hv[sbr]\.[\w-]{24,}": ("hvs.", "hvb.", "hvr."),  # Vault
+    r"(?:npm|hf|do[opr]_v1|shp(?:at|ss))_[A-Za-z\d]{30,}": ("npm_", "hf_", "_v1_", "shpat_", "shpss_"),
+    r"(?:pypi-AgE|dckr_pat_|AGE-SECRET-KEY-)[\w-]{24,}": ("pypi-age", "dckr_pat_", "age-secret-key-"),
+    r"eyJ[\w-]{8,}\.eyJ[\w-]{8,}\.[\w-]+": (),  # `_IN_TEXT` also finds a JSON web token that was cut
+}
+"""The tokens that their issuers give a prefix, with hints as in `_IN_TEXT`. RE2 reads these patterns too."""
 _SURE_HINTS = ("pass", "secret", "masterauth", *(f"{before}key" for before in "_.-isetnrghd"))
 """Not "key" alone, which a store may log in every line."""
 _LIKELY_HINTS = ("token", "cookie", "credential", "auth", "pass", "pw", "encrypt", "_key")
@@ -91,6 +111,7 @@ _IN_TEXT = {
     r"\b(?-i:Bearer|Basic) (?!(?-i:[A-Z]?[a-z]+)\b)([\w.~+/=-]{8,})": ("bearer ", "basic "),
     rf"\b(?:identified(?: with \w+)? by|password) (?:{_QUOTED})": ("identified", "password"),
     r"\b(eyJ[\w-]{8,4000}+\.[\w-]{8,}\.[\w-]*)": ("eyj",),  # a JSON web token
+    **{rf"(?:\b|(?<=\\[nt]))((?-i:{form}))": hints for form, hints in TOKEN_FORMS.items() if hints},
 }
 """Each pattern, with texts in lower case of which a match has at least one. Those are much faster to find."""
 _LONG_TEXT = 4096
@@ -112,6 +133,10 @@ _RANDOM_WORD = r"(?<![a-z\d+])(?<!sha256:)(?=(?:[a-z+]*+\d){3})(?=\d*+[a-z])([a-
 """A long word of letters and digits is a key more often than not, unless it is an image's digest."""
 _COMMIT = re.compile(r"(?<![A-Za-z\d+])[a-f\d]{40}(?![A-Za-z\d+])")
 _FILE_PATH = re.compile(r"""(?<![^\s='"])(?:~|\.{1,2}|[a-z_-]+)?/[\w.-]+/[\w./-]+(?![^\s'"])""")
+_INHERITED_PATH = re.compile(r"(?<![^\s=:])(?:~|\.{0,2})/[A-Za-z.][a-z_.-]*/[^\s:]*")
+_CHANGE_OF_CLASS = re.compile(r"[A-Za-z](?=\d)|\d(?=[A-Za-z])|[a-z](?=[A-Z](?![a-z]{2}))")
+"""A change between digits, small letters and capitals. A random word has many, and a name has few."""
+_RANDOM_LENGTH_MIN, _CHANGES_MIN = 12, 4
 _IN_SOURCE = (
     rf"{_LIKELY_WORD}{_ASSIGNED}{_VALUE}",
     rf"^[ \t#-]*+[\w.-]{{0,60}}{_WORD}[ \t]*+[:=][ \t]++{_REST_OF_LINE}",
@@ -230,10 +255,30 @@ def list_assigned_secrets(variables: Iterable[tuple[str, object]]) -> list[str]:
 
 
 def list_inherited_secrets(environment: Mapping[str, str]) -> list[str]:
-    """Return the secrets of a shell's environment, in which most long words are hashes and IDs."""
+    """Return the secrets of a shell's environment. Commits and paths stay, because they name the build."""
     named = [value for name, value in environment.items() if re.search(rf"{_WORD}$", name, re.IGNORECASE)]
     in_urls = [one for value in environment.values() for one in re.findall(_URL_PASSWORD, value)]
-    return [one for one in (*named, *in_urls) if len(one) >= _DISTINCT_LENGTH_MIN]
+    random = [one for value in environment.values() for one in _list_random_parts(value)]
+    return [one for one in (*named, *in_urls, *random) if len(one) >= _DISTINCT_LENGTH_MIN]
+
+
+def _list_random_parts(value: str) -> list[str]:
+    """Return a value if it is one random word, and the random words in it, such as the key in a URL."""
+    rest = _COMMIT.sub(" ", re.sub(r"sha256:\w+", " ", _INHERITED_PATH.sub(" ", value)))
+    whole = [value] if rest == value and not re.search(r"\s|://", value) else []
+    return re.findall(_RANDOM_WORD, rest, re.IGNORECASE) + [
+        word
+        for word in (*whole, *re.findall(r"[\w+-]+", rest))
+        if len(word) >= _RANDOM_LENGTH_MIN
+        and len(_CHANGE_OF_CLASS.findall(word)) >= max(_CHANGES_MIN, len(word) // 8)
+    ]
+
+
+def list_request_secrets(text: str) -> list[str]:
+    """Return the marked values in a scripted test's request or its result, such as `set('password', 'X')`."""
+    spans = [*find_marked_values(text), *_find_spans(text, rf"""{_SURE_WORD}["'], b?(?:{_QUOTED})""")]
+    values = (text[begin:end] for begin, end in spans)
+    return [part for value in values for part in (value, re.sub(r"^(?:Bearer|Basic|Token) ", "", value))]
 
 
 def list_quoted_secrets(code: str) -> list[str]:

@@ -6,6 +6,7 @@
         history.columns  a cache of the history that loads quickly; can be deleted
         verdicts.json    its outcome (`Results`)
         report.html      the report, which embeds everything needed to check the run again
+        logs.js          the logs that the report shows, unless they are proconsul's
         issue.md         a failure as a text for the tested program's tracker
         setup.json       the nodes' commands and configuration (`setup_record`)
         redactions.jsonl where the other files have secrets (`secret_index`)

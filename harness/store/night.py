@@ -2,6 +2,7 @@
 
     store/nights/<timestamp>/
         night.json       the plan's entries and their results (`NightRecord`)
+        night.public.json  the same without secrets, which readers use if they lack night.json
         output/<n>.txt   the output of the worker of entry n, if it died
         lock             held by the process that runs the night
         hunts/<n>/       the plan's hunts, each with these same files
@@ -21,12 +22,13 @@ Rules
 
 from __future__ import annotations
 
+import os
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import lru_cache
 from itertools import filterfalse, islice, takewhile
 from pathlib import Path
-from typing import Annotated, Literal
+from typing import Annotated, Literal, TypeVar
 
 import msgspec
 
@@ -44,7 +46,7 @@ from splitbrain.harness.secrecy import Secrets
 from splitbrain.harness.store import Outcome, StoreError, file_locks, paths, redaction
 from splitbrain.harness.store.checklist import Cell, ChecklistRecord
 from splitbrain.harness.store.impact import Exercise, Impact
-from splitbrain.harness.store.ownership import is_night
+from splitbrain.harness.store.ownership import PUBLIC_NIGHT, is_night
 from splitbrain.harness.store.repeats import FaultSet
 
 FOLDER = "nights"
@@ -83,6 +85,8 @@ open failure without its known faults. If it is red, it becomes the trial, and t
 
 RERUNS = 3
 """How often a failed trial is rerun with all its faults, unless the failure repeats sooner."""
+
+_Record = TypeVar("_Record", bound=msgspec.Struct)
 
 _HUNTS = "hunts"
 EARLIER_NIGHTS_MAX = 30
@@ -529,21 +533,46 @@ def is_hunt(folder: Path) -> bool:
     """Return whether the directory holds a hunt instead of a planned night. Return False if its record is
     unreadable."""
     try:
-        return store.read(folder / "night.json", _PartialNightRecord).hunt is not None
+        return read_fields(folder, _PartialNightRecord).hunt is not None
     except (StoreError, FileNotFoundError):
         return False
 
 
 def list_nights(root: Path) -> list[Path]:
     """Return the directories of all nights in a store, the newest first."""
-    folders = [path.parent for path in (root / FOLDER).glob("*/night.json") if not path.parent.is_symlink()]
+    folders = [folder for folder in _list_recorded(root / FOLDER) if not folder.is_symlink()]
     return sorted(filter(is_night, folders), key=lambda folder: folder.name, reverse=True)
 
 
 def list_hunts(folder: Path) -> list[Path]:
     """Return the directories of the hunts that belong to the night in `folder`, in the plan's order."""
-    found = [path.parent for path in folder.glob(f"{_HUNTS}/*/night.json")]
+    found = _list_recorded(folder / _HUNTS)
     return sorted(one for one in found if not one.is_symlink() and not one.parent.is_symlink())
+
+
+def _list_recorded(parent: Path) -> set[Path]:
+    return {path.parent for name in ("night.json", PUBLIC_NIGHT) for path in parent.glob(f"*/{name}")}
+
+
+def _find_record(folder: Path) -> Path:
+    """Return night.json, or else its public copy, which is all that a CI job or another user has."""
+    private, public = folder / "night.json", folder / PUBLIC_NIGHT
+    return private if os.access(private, os.R_OK) or not os.path.exists(public) else public
+
+
+def read_fields(folder: Path, kind: type[_Record]) -> _Record:
+    """Read those fields of a night's record that `kind` has. Raises as `read` does."""
+    return store.read(_find_record(folder), kind, usual_name="night.json")
+
+
+def write_public_records(folder: Path) -> None:
+    """Write the records of a night and its hunts without their secrets. Raises StoreError."""
+    for directory in (folder, *list_hunts(folder)):
+        try:
+            record = _load_night_record(directory)
+        except (StoreError, FileNotFoundError):  # it has no plan, or its page shows the damage
+            continue
+        store.write(directory / PUBLIC_NIGHT, record.hide_secrets())
 
 
 def read_hunts(folder: Path) -> list[NightRecord]:
@@ -583,8 +612,7 @@ def read(folder: Path) -> NightRecord:
 
 
 def _load_night_record(folder: Path) -> NightRecord:
-    path = folder / "night.json"
-    record = store.read(path, NightRecord)
+    path, record = _find_record(folder), read_fields(folder, NightRecord)
     for run in (run for entry in record.entries for run in entry.runs if run.folder is not None):
         try:
             msgspec.convert(run.folder, paths.RunPath)
@@ -611,6 +639,10 @@ class NightRecordWriter:
         for directory in (folder, folder / "output"):
             paths.require_safe_directory_entries(directory)
         store.check_directory_formats(folder)
+        if self.is_resumed and _find_record(folder).name == PUBLIC_NIGHT:
+            raise StoreError(
+                f"{folder}: resuming needs the private file night.json; start again without --resume"
+            )
         try:
             self._file = (folder / "lock").open("wb")
         except OSError as error:
@@ -640,7 +672,7 @@ def create_night(root: Path, record: NightRecord, hunts: Sequence[NightRecord] =
 
     `hunts` has the records of the hunts that the night's plan includes. Each gets a subdirectory.
     """
-    folder = store.create_timestamped_directory(root / FOLDER)
+    folder = store.create_timestamped_directory(root / FOLDER, 0o777)
     for number, hunt in enumerate(hunts, 1):
         directory = folder / _HUNTS / f"{number:05}"
         try:

@@ -31,6 +31,7 @@ SIGNATURE = "Written by splitbrain."
 LATEST = "latest"
 ACTIVATE = "bin/activate"
 NIGHTS, PLACES, PROOFS = "nights", "places", "kept"
+PUBLIC_NIGHT = "night.public.json"
 PAGES = ("index.html", "summary.md", "junit.xml")
 RUN_SUMMARIES = ("runs.jsonl", "splitbrain-runs.jsonl")
 """The index's data. The second name is used if a foreign file has the first."""
@@ -50,12 +51,13 @@ RUN_FILES = (
     *("history.jsonl", "history.columns", "protocol.jsonl", "redactions.jsonl", "sightings.json"),
     *("report.html", "issue.md", "adapter.py", "workload.py", "crash.image", "unconfirmed.image"),
     *("script.json", "script.small.json", "scenario.json", "scenario.small.json", "scenario.small.txt"),
-    *("samples.json", "pyvenv.cfg", "__pycache__", ".pytest_cache"),
+    *(paths.LOGS, "samples.json", "pyvenv.cfg", "__pycache__", ".pytest_cache"),
     *("lock", "unfinished", "restored", "nodes", "first-try"),
     *RUN_SCRATCH,
 )
 """The patterns of all that commands write into a run's directory, except issues, tests and `portability`."""
-NIGHT_FILES = ("night.json", "lock")
+_NIGHT_RECORDS = ("night.json", PUBLIC_NIGHT)
+NIGHT_FILES = (*_NIGHT_RECORDS, "lock")
 """The files of a night, besides its pages, its hunts and its workers' output."""
 
 _WORLD_FILES = (
@@ -85,7 +87,7 @@ _CONTENTS = {
     "verdicts.json": _match_keys("outcome", "summary", "verdicts"),
     "history.jsonl": r'\A\{"index":0,"time":-?\d+,"type":"',
     "report.html": _PAGE_HEAD,
-    "night.json": _match_keys("started", "plan", "budget_seconds"),
+    **dict.fromkeys(_NIGHT_RECORDS, _match_keys("started", "plan", "budget_seconds")),
     "test_*.py": r"(?m)^from (splitbrain\.)?harness\..*^    scenario = Scenario\(",
     "survey.json": _match_keys("system", "known"),
     "survey.md": r"\A\| system \| known result \|[^\n]*\n(\|[^\n]*\n?)*\Z",
@@ -253,7 +255,7 @@ def is_run(directory: Path) -> bool:
 
 def is_night(directory: Path) -> bool:
     """Return whether splitbrain made the directory for a night, which may have only pages."""
-    return directory.parent.name == NIGHTS and _is_own_directory(directory, ("night.json", *PAGES))
+    return directory.parent.name == NIGHTS and _is_own_directory(directory, (*_NIGHT_RECORDS, *PAGES))
 
 
 def _is_own_directory(directory: Path, records: Sequence[str]) -> bool:
@@ -366,7 +368,7 @@ def list_night_files(night: Path) -> list[Path]:
     if _is_directory(output):
         found += _list_named(output, ["[0-9]*.txt"]) if list_entries(output) else [output]
     for hunt in list_entries(night / "hunts", follow=False):
-        if is_own_file(hunt / "night.json") and _is_directory(hunt):
+        if any(is_own_file(hunt / name) for name in _NIGHT_RECORDS) and _is_directory(hunt):
             found += list_night_files(hunt)
     return found
 
@@ -395,7 +397,7 @@ def remove(own: Sequence[Path], root: Path) -> None:
 
     The records go last, so that a directory is still recognised after an error.
     """
-    for path in sorted(own, key=lambda path: path.name in ("test.json", "night.json")):
+    for path in sorted(own, key=lambda path: path.name in ("test.json", *_NIGHT_RECORDS)):
         if _is_directory(path):
             shutil.rmtree(path)
         else:

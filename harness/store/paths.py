@@ -7,6 +7,7 @@ import re
 import stat
 from collections.abc import Iterator
 from contextlib import contextmanager
+from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Annotated
 
@@ -15,6 +16,22 @@ import msgspec
 from splitbrain.harness.store.errors import StoreError
 
 TEMPORARY_SUFFIX = ".splitbrain-tmp"
+LOGS = "logs.js"
+"""The file of a run from which its report takes the logs of a user's programs."""
+
+PRIVATE = (
+    *("nodes", LOGS, "history.jsonl", "history.columns", "calls.json", "protocol.jsonl", "redactions.jsonl"),
+    *(
+        "adapter.py",
+        "workload.py",
+        "scenario.json",
+        "scenario.small.json",
+        "script.json",
+        "script.small.json",
+    ),
+    *("*.image", "images-*", "night.json", "output"),
+)
+"""The names of the files and directories that may hold secrets. No other file of a store may."""
 
 _NAME_BYTES_MAX = 255
 _COMPONENT = r"(?!\.\.?(?:/|\Z))[^/\x00]{1,255}"
@@ -97,11 +114,21 @@ def choose_temporary_path(path: Path) -> Path:
     return path.with_name(f".{os.urandom(8).hex()}{TEMPORARY_SUFFIX}")
 
 
+def open_privately(path: str, flags: int) -> int:
+    """An opener for `open` that creates a file which only its owner can read."""
+    return os.open(path, flags | os.O_NOFOLLOW, 0o600)
+
+
 def write_atomically(path: Path, data: bytes) -> None:
-    """Replace a file atomically, without writing through a symbolic link. Raises OSError."""
+    """Replace a file atomically, without writing through a symbolic link. Raises OSError.
+
+    Only its owner can read a file that has a name in `PRIVATE`.
+    """
     temporary = choose_temporary_path(path)
+    is_private = any(fnmatchcase(path.name, name) for name in PRIVATE)
     try:
-        temporary.write_bytes(data)
+        with open(temporary, "wb", opener=open_privately if is_private else None) as file:
+            file.write(data)
         temporary.replace(path)
     except OSError:
         temporary.unlink(missing_ok=True)

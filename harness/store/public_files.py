@@ -1,37 +1,39 @@
-"""Says which files of a store are private, and reads a run's other files as they may be published."""
+"""Closes a run's private files to other users, and reads its files as they may be published."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator
+from contextlib import suppress
+from fnmatch import fnmatchcase
 from functools import cache
 from pathlib import Path
 from typing import Any
 
 import msgspec
 
+from splitbrain.harness.faults.operations import SCRIPT_CALL
 from splitbrain.harness.history import op
 from splitbrain.harness.records.run import Results, TestRecord
 from splitbrain.harness.secrecy import Secrets
 from splitbrain.harness.store import paths, redaction, secret_index
+from splitbrain.harness.store.paths import PRIVATE
 from splitbrain.harness.store.upgrade import upgrade
 
-PRIVATE = (
-    *(
-        "nodes",
-        "history.jsonl",
-        "history.columns",
-        "calls.json",
-        "protocol.jsonl",
-        "adapter.py",
-        "workload.py",
-    ),
-    *("scenario.json", "scenario.small.json", "script.json", "*.image", "images-*", secret_index.FILE),
-    *("night.json", "output"),
-)
-"""The names of the files and directories that may hold secrets. No other file of a store may."""
+_TEXT = re.compile(rb'"(?:error|call|result)":("(?:[^"\\\n]++|\\.)*+")')
 
-_ERROR = re.compile(rb'"error":("(?:[^"\\\n]++|\\.)*+")')
+
+def open_run_directory(directory: Path) -> None:
+    """Close the private files of a run that has ended, and then let the readers of verdicts.json enter it.
+
+    Until then the whole directory is closed, which protects all that the run and its nodes write.
+    """
+    with suppress(OSError):  # it then stays closed
+        for path in directory.iterdir():
+            if not path.is_symlink() and any(fnmatchcase(path.name, name) for name in PRIVATE):
+                path.chmod(path.stat().st_mode & ~0o077)
+        shared = (directory / "verdicts.json").stat().st_mode & 0o066
+        directory.chmod(directory.stat().st_mode | shared | (shared & 0o044) >> 2)
 
 
 class PublicFiles:
@@ -41,6 +43,7 @@ class PublicFiles:
         """Raises StoreError."""
         self.directory = directory
         self.secrets = secret_index.load_secrets(directory)
+        secret_index.add_evident_secrets(directory, self.secrets)
         self._changed: dict[str, bytes | None] = {}
 
     def read(self, name: str) -> bytes:
@@ -64,7 +67,9 @@ class PublicFiles:
         if name in ("test.json", "verdicts.json"):  # earlier releases hid less in these
             data = upgrade(name, data, self.directory / name)
             if name == "verdicts.json":
-                return _hide_in_json(data, Results, secrets.hide_in, secrets)
+                return _hide_in_json(
+                    data, Results, lambda one: secrets.hide_in(redaction.withhold_log_lines(one)), secrets
+                )
             return _hide_in_json(
                 data, TestRecord, lambda one: redaction.hide_in_record(one, secrets), secrets
             )
@@ -95,7 +100,7 @@ def _hide_in_history(data: bytes, secrets: Secrets) -> bytes:
     Only the lines with a secret are decoded, because a history may have millions.
     """
     hide_message, hide_value = cache(secrets.hide_output), cache(secrets.hide_distinctly)
-    offsets = sorted([*secrets.get_search().find_suspect_lines(data), *_find_telling_errors(data, secrets)])
+    offsets = sorted([*secrets.get_search().find_suspect_lines(data), *_find_telling_texts(data, secrets)])
     parts, end = [], 0
     for offset in offsets:
         if offset >= end:
@@ -107,6 +112,8 @@ def _hide_in_history(data: bytes, secrets: Secrets) -> bytes:
                 event.key, event.value = (
                     secrets.hide_in(one, hide_value) for one in (event.key, event.value)
                 )
+                if event.f == SCRIPT_CALL:
+                    event.value = _hide_in_request(event.value, secrets)
                 event.error = event.error and hide_message(event.error)
                 event.response = secrets.hide_in(event.response, hide_message)
                 line = op.encode(event)
@@ -116,10 +123,25 @@ def _hide_in_history(data: bytes, secrets: Secrets) -> bytes:
     return b"".join([*parts, data[end:]]) if parts else data
 
 
-def _find_telling_errors(data: bytes, secrets: Secrets) -> Iterator[int]:
-    """Yield the offsets of the errors in which the context shows a secret."""
-    distinct = [*set(_ERROR.findall(data))]
+def _hide_in_request(request: Any, secrets: Secrets) -> Any:
+    """Hide the marked values that are too short or common to be hidden everywhere. A model's values stay."""
+    if not isinstance(request, dict):
+        return request
+    hidden = request | {
+        name: secrets.hide_in(request[name], secrets.hide_output)
+        for name in ("call", "result")
+        if name in request
+    }
+    operation = request.get("operation")
+    if isinstance(operation, dict) and str(path := operation.get("value")).startswith("/"):
+        hidden["operation"] = operation | {"value": secrets.hide_output(str(path))}
+    return hidden
+
+
+def _find_telling_texts(data: bytes, secrets: Secrets) -> Iterator[int]:
+    """Yield the offsets of the errors and a test's requests in which the context shows a secret."""
+    distinct = [*set(_TEXT.findall(data))]
     text = b"\n".join(distinct).decode(errors="replace")
     pairs = zip(distinct, text.split("\n"), secrets.hide_output(text).split("\n"), strict=False)
     if telling := {error for error, before, after in pairs if before != after}:
-        yield from (match.start() for match in _ERROR.finditer(data) if match[1] in telling)
+        yield from (match.start() for match in _TEXT.finditer(data) if match[1] in telling)

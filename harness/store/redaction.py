@@ -16,10 +16,12 @@ from pathlib import Path
 from typing import TypeVar
 
 import msgspec
+from msgspec.structs import replace
 
+from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.records import formats
 from splitbrain.harness.records.options import Options
-from splitbrain.harness.records.run import TestRecord
+from splitbrain.harness.records.run import FAILED, KEPT, ProblemRecord, Results, TestRecord
 from splitbrain.harness.records.spec import BaseSpec
 from splitbrain.harness.secrecy import Secrets, context
 from splitbrain.harness.secrecy.context import HIDDEN as HIDDEN
@@ -138,7 +140,7 @@ def _redact_command(words: Sequence[str] | None, secrets: Secrets) -> list[str] 
 def hide_in_options(spec: _Spec, secrets: Secrets | None = None) -> _Spec:
     """Return a run's description with the secrets in its settings and commands hidden."""
     secrets = secrets or Secrets()
-    return msgspec.structs.replace(
+    return replace(
         spec,
         extra={name: secrets.hide_values(redact_setting(name, one)) for name, one in spec.extra.items()},
         upgrade_to=[secrets.hide_values(redact_assignment(one)) for one in spec.upgrade_to],
@@ -156,12 +158,45 @@ def hide_in_record(record: TestRecord, secrets: Secrets) -> TestRecord:
         is_free = flag in (*_ASSIGNING_FLAGS, *_COMMAND_FLAGS)
         return f"{flag}{equals}{name}{secrets.hide_values(given[len(name) :])}" if is_free else word
 
-    return msgspec.structs.replace(
+    return replace(
         hide_in_options(record, secrets),
         command=[*map(hide_argument, record.command)],
         promise=secrets.hide_values(record.promise),
         **{name: secrets.hide_in(getattr(record, name)) for name in ("requests", "versions", "skipped")},
     )
+
+
+def withhold_log_lines(results: Results) -> Results:
+    """Return the results with only the name and the place of each logged error that no failure cites.
+
+    No rule finds every secret in a program's own words. A name has none of their values.
+    """
+    titles: dict[str, str] = {}
+
+    def withhold(error: LoggedError) -> LoggedError:
+        titles[error.title] = error.name
+        return replace(error, message=error.name, excerpt="", last_entries="")
+
+    def withhold_in(problems: list[ProblemRecord]) -> list[ProblemRecord]:
+        return [
+            replace(one, error=withhold(one.error)) if one.error and one.error.line else one
+            for one in problems
+        ]
+
+    def name_errors(text: str) -> str:
+        for title in sorted(titles.keys() - cited, key=len, reverse=True):
+            text = text.replace(f": {title}", f": {titles[title]}").replace(
+                f"| {title}", f"| {titles[title]}"
+            )
+        return text
+
+    results = replace(results, tolerated=withhold_in(results.tolerated))
+    if results.outcome not in FAILED:
+        results.log_findings = [*map(withhold, results.log_findings)]
+    if results.outcome in KEPT:
+        results.problems = withhold_in(results.problems)
+    cited = {one.error.title for one in results.problems if one.error}
+    return Secrets().hide_in(results, name_errors) if titles else results
 
 
 def keep_private_options(directory: Path, options: Options, secrets: Secrets) -> None:
@@ -174,7 +209,7 @@ def keep_private_options(directory: Path, options: Options, secrets: Secrets) ->
     )
     if hide_in_options(kept, secrets) != kept:
         free = msgspec.convert(kept, _FreeOptions, from_attributes=True)
-        with open(directory / PRIVATE_OPTIONS, "wb", opener=open_privately) as file:
+        with open(directory / PRIVATE_OPTIONS, "wb", opener=paths.open_privately) as file:
             file.write(msgspec.json.encode(free) + b"\n")
 
 
@@ -188,7 +223,7 @@ def restore_options(record: TestRecord, directory: Path) -> TestRecord:
                 msgspec.json.decode(upgrade(path.name, data, path), type=_FreeOptions)
             )
             hidden = (name for name in kept if name != "format" and HIDDEN in str(getattr(record, name)))
-            return msgspec.structs.replace(record, **{name: kept[name] for name in hidden})
+            return replace(record, **{name: kept[name] for name in hidden})
     return record
 
 
@@ -203,11 +238,6 @@ def name_hidden_option(options: BaseSpec) -> str | None:
             return f"{flag}={text.partition('=')[0]}=VALUE"
     commands = {"--agent": options.agent, "--client": options.client}
     return next((f"{flag}=COMMAND" for flag, words in commands.items() if HIDDEN in str(words)), None)
-
-
-def open_privately(path: str, flags: int) -> int:
-    """An opener for `open` that creates a file which only its owner can read."""
-    return os.open(path, flags | os.O_NOFOLLOW, 0o600)
 
 
 def shorten_paths(text: str, directories: Iterable[Path]) -> str:

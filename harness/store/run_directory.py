@@ -15,7 +15,15 @@ import msgspec
 from splitbrain.harness.records.run import Results, TestRecord
 from splitbrain.harness.records.spec import CORE_WORKLOADS
 from splitbrain.harness.secrecy import Secrets, process
-from splitbrain.harness.store import file_locks, marking, ownership, paths, redaction, secret_index
+from splitbrain.harness.store import (
+    file_locks,
+    marking,
+    ownership,
+    paths,
+    public_files,
+    redaction,
+    secret_index,
+)
 from splitbrain.harness.store.errors import StoreError, make_unwritable_error
 from splitbrain.harness.store.upgrade import upgrade
 
@@ -48,16 +56,18 @@ def create_run_directory(root: Path, name: str) -> Path:
     return directory
 
 
-def create_timestamped_directory(parent: Path) -> Path:
-    """Create and return a subdirectory named after the current time, with a `latest` link. Raises
-    StoreError."""
+def create_timestamped_directory(parent: Path, mode: int = 0o700) -> Path:
+    """Create and return a subdirectory named after the current time, with a `latest` link.
+
+    A run's directory is closed to other users until `write_results`. Raises StoreError.
+    """
     stamp = datetime.now().astimezone().strftime("%Y%m%dT%H%M%S")
     try:
         marking.prepare_subdirectory(parent)
         for attempt in itertools.count(1):
             directory = parent / (stamp if attempt == 1 else f"{stamp}-{attempt}")
             try:
-                directory.mkdir()
+                directory.mkdir(mode)
                 break
             except FileExistsError:
                 continue  # another run began in the same second
@@ -91,8 +101,12 @@ def write_test_record(directory: Path, record: TestRecord) -> None:
 
 def write_results(directory: Path, results: Results) -> None:
     """Hide the run's secrets in `results` itself, and write them to verdicts.json. Raises StoreError."""
+    _assign_fields(results, redaction.withhold_log_lines(results))
     secrets = hide_secrets_in_results(directory, results)
+    is_first = not (directory / "verdicts.json").exists()
     write(directory / "verdicts.json", results)
+    if is_first:  # later, the modes are the user's choice
+        public_files.open_run_directory(directory)
     with suppress(OSError):  # the verdicts take precedence
         (directory / UNFINISHED).unlink()
     with suppress(OSError):  # the fingerprints then stay
@@ -105,9 +119,14 @@ def write_results(directory: Path, results: Results) -> None:
 def hide_secrets_in_results(directory: Path, results: Results) -> Secrets:
     """Change the results of the run in `directory`, and return its secrets. Raises StoreError."""
     secrets = secret_index.load_secrets(directory)
-    for name, value in msgspec.structs.asdict(secrets.hide_in(results)).items():
-        setattr(results, name, value)
+    secret_index.add_evident_secrets(directory, secrets)
+    _assign_fields(results, secrets.hide_in(results))
     return secrets
+
+
+def _assign_fields(results: Results, source: Results) -> None:
+    for name, value in msgspec.structs.asdict(source).items():
+        setattr(results, name, value)
 
 
 def read_test_record(directory: Path) -> TestRecord:
@@ -147,14 +166,14 @@ def write(path: Path, value: msgspec.Struct) -> None:
         raise make_unwritable_error(path, error) from error
 
 
-def read(path: Path, kind: type[_Record]) -> _Record:
-    """Read a JSON file of any release, and decode it as the type `kind`.
+def read(path: Path, kind: type[_Record], usual_name: str = "") -> _Record:
+    """Read a JSON file of any release as the type `kind`. A copy has the format of its `usual_name`.
 
     Raises FileNotFoundError if there is no such file, and StoreError if it cannot be read or decoded.
     """
     try:
         data = paths.require_safe_path(path).read_bytes()
-        return msgspec.json.decode(upgrade(path.name, data, path), type=kind)
+        return msgspec.json.decode(upgrade(usual_name or path.name, data, path), type=kind)
     except FileNotFoundError:
         raise
     except (OSError, msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import hashlib
 import os
+import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
@@ -21,15 +22,20 @@ from typing import Annotated
 
 import msgspec
 
+from splitbrain.harness.faults.operations import SCRIPT_CALL
 from splitbrain.harness.records import formats
-from splitbrain.harness.secrecy import Secrets, process, spellings
+from splitbrain.harness.secrecy import Secrets, context, process, spellings
 from splitbrain.harness.store import paths, setup_record
 from splitbrain.harness.store.errors import StoreError
-from splitbrain.harness.store.redaction import CONFIG_SUFFIXES, open_privately
+from splitbrain.harness.store.redaction import CONFIG_SUFFIXES
 from splitbrain.harness.store.setup_record import SecretPosition, SetupRecord
 from splitbrain.harness.store.upgrade import upgrade
 
 FILE = "redactions.jsonl"
+
+_RECORDS = ("history.jsonl", "calls.json")
+_SCRIPT_CALL = f'"f":"{SCRIPT_CALL}"'.encode()
+_REQUEST_TEXT = re.compile(rb'"(?:call|result)":"((?:[^"\\\n]++|\\.)*+)"')
 
 _BLOCK_BYTES = 256 << 10
 _OVERLAP_BYTES = 8 << 10
@@ -74,7 +80,7 @@ class FingerprintWriter:
                 self._append(_Line(format=formats.SECRET_INDEX, positions=positions))
 
     def _append(self, line: _Line) -> None:
-        with suppress(OSError), open(self._path, "ab", opener=open_privately) as file:
+        with suppress(OSError), open(self._path, "ab", opener=paths.open_privately) as file:
             file.write(msgspec.json.encode(line) + b"\n")
 
 
@@ -93,6 +99,22 @@ def load_secrets(directory: Path) -> Secrets:
             unknown = [one for line in lines if line.salt == salt for one in line.fingerprints]
             secrets.add(_recognise(directory, salt, [one for one in unknown if one.digest not in digests]))
     return secrets
+
+
+def add_evident_secrets(directory: Path, secrets: Secrets) -> None:
+    """Add the tokens of well-known forms in the run's records, and the marked values in a test's requests.
+
+    Once they are known, they are hidden in keys and values too, and those that differ stay different.
+    """
+    import re2
+
+    pattern = re2.compile(rf"(?:\b|\\[nt])({'|'.join(context.TOKEN_FORMS)})".encode())
+    files = setup_record.list_quotable_files(directory)
+    with suppress(OSError):
+        for _, _, block in _read_blocks({name: files[name] for name in _RECORDS if name in files}):
+            secrets.add(token.decode() for token in pattern.findall(block))
+            for quoted in {*_REQUEST_TEXT.findall(block)} if _SCRIPT_CALL in block else ():
+                secrets.add(context.list_request_secrets(setup_record.decode_secret(quoted)[-1]))
 
 
 def write_positions(directory: Path, secrets: Secrets) -> None:

@@ -13,7 +13,7 @@ from xml.etree import ElementTree
 import pytest
 
 from tests.support.commands import PYTEST, SPLITBRAIN, build_environment
-from tests.support.leaks import find_leaks, read_public_files
+from tests.support.leaks import find_leaks, read_public_files, unpack
 
 pytestmark = pytest.mark.usefixtures("real_processes")
 
@@ -132,6 +132,12 @@ def assert_no_leak(project, *done):
     return {name.rpartition("/")[2]: data for name, data in outputs.items()}
 
 
+def read_private_logs(run):
+    logs = unpack((run / "logs.js").read_bytes())
+    assert not find_leaks({"logs.js": logs}, SECRET)
+    return logs
+
+
 def test_no_output_of_a_run_or_of_a_later_process_has_a_secret(project):
     first = call(project, "test", *OPTIONS, *KILL, "--json", "--junitxml=pytest.xml")
     [result] = json.loads(first.stdout)["runs"]
@@ -147,7 +153,7 @@ def test_no_output_of_a_run_or_of_a_later_process_has_a_secret(project):
         "report.html",
     ):
         assert b"as (hidden) for (hidden) with (hidden)" in outputs[name], name
-    assert b"served the user (hidden)" in outputs["report.html"]
+    assert b"served the user (hidden)" in read_private_logs(project / result["path"])
     assert b"8080" in outputs["issue.md"]
     assert "“listed”" in json.loads(outputs["test.json"])["promise"], "the name of a check is no secret"
     assert "as (hidden)" in ElementTree.fromstring(outputs["pytest.xml"]).find(".//failure").text
@@ -183,8 +189,10 @@ def test_the_report_of_a_killed_run_has_no_secret(project):
             time.sleep(0.1)
         os.kill(process.pid, signal.SIGKILL)
     assert not re.search(SECRET, (history.parent / "redactions.jsonl").read_text())
+    assert history.parent.stat().st_mode & 0o077 == 0, "a run without a verdict is closed"
     outputs = assert_no_leak(project, call(project, "check", "store/latest", variables={}))
-    assert b"served the user (hidden)" in outputs["report.html"]
+    assert b"served the user" not in outputs["report.html"]
+    assert b"served the user (hidden)" in read_private_logs(history.parent)
 
 
 def test_the_traceback_of_a_scripted_test_has_no_secret(project):

@@ -67,7 +67,7 @@ def test_a_run_ends_with_a_verdict_a_report_and_everything_in_the_store(
 
     found = {path.name for path in directory.iterdir()}
     told = {"test.json", "verdicts.json", "report.html", "adapter.py"}
-    assert found == {"history.jsonl", "history.columns", "nodes", *told}
+    assert found == {"history.jsonl", "history.columns", "nodes", "logs.js", *told}
     assert (directory / "nodes" / "n1" / "log").exists()
     record = store.read_test_record(directory)
     assert "--seed=7" in record.command and "--nemesis=partition,kill" in record.command

@@ -6,7 +6,7 @@ import re
 from contextlib import suppress
 from pathlib import PurePath
 
-from splitbrain.harness.store.public_files import PRIVATE
+from splitbrain.harness.store.paths import PRIVATE
 
 
 def unpack(data):

@@ -188,7 +188,7 @@ def read_last_tried(root: Path, hunt: HuntRecord) -> dict[Cell, float]:
     for folder in night.list_nights(root)[: night.EARLIER_NIGHTS_MAX]:
         for directory in (folder, *night.list_hunts(folder)):
             with suppress(store.StoreError, OSError):
-                other = store.read(directory / "night.json", _StoredHunt).hunt
+                other = night.read_fields(directory, _StoredHunt).hunt
                 if other and other.checklist and _identify(other) == _identify(hunt):
                     for planned in other.checklist.cells:
                         times[planned.cell] = max(planned.last_tried, times.get(planned.cell, 0.0))
@@ -196,4 +196,4 @@ def read_last_tried(root: Path, hunt: HuntRecord) -> dict[Cell, float]:
 
 
 def _identify(hunt: HuntRecord) -> set[str]:
-    return {word for word in hunt.options if word.startswith(_SYSTEM_OPTIONS)}
+    return {word for word in hunt.redacted_options if word.startswith(_SYSTEM_OPTIONS)}

@@ -12,6 +12,7 @@ from splitbrain.harness import store
 from splitbrain.harness.campaigns.index import digests, nights, unstarted
 from splitbrain.harness.store import StoreError, marking, ownership, paths
 from splitbrain.harness.store.errors import format_error_without_store_hint
+from splitbrain.harness.store.night import write_public_records
 
 if TYPE_CHECKING:
     from splitbrain.harness.campaigns.index.nights import StoreSnapshot
@@ -113,6 +114,7 @@ def _write_pages(snapshot: StoreSnapshot, names: Sequence[str]) -> None:
     for folder in folders:
         marking.prepare_subdirectory(folder.parent)
         folder.mkdir(exist_ok=True)
+        write_public_records(folder)
     snapshot = snapshot.copy_with_night_pages(names)
     for name, folder in zip(names[:-1], folders, strict=False):
         _write_night_files(folder, build_night_view(snapshot, name), is_night_directory=True)

@@ -34,6 +34,7 @@ from splitbrain.harness.records.failure_kinds import (
     is_same_family,
     join_key,
 )
+from splitbrain.harness.report.embedded_run import is_restored
 from splitbrain.harness.store import Results, TestRecord, night, run_directory
 from splitbrain.harness.store.repeats import ControlResult
 
@@ -274,7 +275,7 @@ def _add_hunt(problem: Problem, directories: Sequence[Path]) -> None:
 
 
 def _find_in_hunts(problem: Problem, directories: Sequence[Path]) -> Sightings | None:
-    if not is_in_store(problem.directory):
+    if not is_in_store(problem.directory) or is_restored(problem.directory):  # its other runs are not
         return None
     root = problem.directory.parents[1]
     for hunt in _read_hunts(root):

@@ -24,6 +24,7 @@ from splitbrain.harness.store.night import (
     NightRecord,
     read_plan,
 )
+from splitbrain.harness.store.redaction import redact_argument
 
 
 class _PreviousEntryResult(NamedTuple):
@@ -54,10 +55,10 @@ def order_entries(entries: Iterable[EntryRecord], earlier: Sequence[NightRecord]
     for ago, night in enumerate(earlier, 1):
         for entry in night.entries:
             if entry.outcomes:  # even if it was killed during a rerun
-                last.setdefault(entry.key, _PreviousEntryResult(ago, entry))
+                last.setdefault(_identify(entry), _PreviousEntryResult(ago, entry))
     arranged, rows = [], []
     for entry in entries:
-        known = last.get(entry.key)
+        known = last.get(_identify(entry))
         if known is not None and known.failed:
             entry.because, entry.priority = NOT_VALID_BEFORE, FAILED_BEFORE
             entry.seed = known.seed
@@ -72,6 +73,11 @@ def order_entries(entries: Iterable[EntryRecord], earlier: Sequence[NightRecord]
         arranged.append((_compute_entry_priority(known), (not plan.mixture, -len(plan.kinds)), entry))
     ordered = [entry for *_, entry in sorted(arranged, key=lambda one: one[:2])]
     return sorted(ordered, key=lambda entry: not is_claim_test(entry)) + rows
+
+
+def _identify(entry: EntryRecord) -> tuple[str, ...]:
+    """Leave out the secrets, which the public record of an earlier night lacks."""
+    return tuple(map(redact_argument, entry.key))
 
 
 def _compute_entry_priority(previous: _PreviousEntryResult | None) -> tuple[int, int]:

@@ -213,7 +213,7 @@ class Scheduler:
             self._save_after_entry_change(entry)
             output, job = self._writer.folder / "output" / f"{number}.txt", self._build_job(number, workers)
             try:
-                output.parent.mkdir(exist_ok=True)
+                output.parent.mkdir(0o700, exist_ok=True)
                 with defer_ctrl_c():
                     self._workers[number] = pool.start_worker(job, output)
             except OSError as error:

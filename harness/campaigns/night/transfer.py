@@ -15,7 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from splitbrain.harness import report, store
-from splitbrain.harness.store import StoreError, marking, places, repeats
+from splitbrain.harness.store import StoreError, marking, places, public_files, repeats
 from splitbrain.harness.store.night import RunRecord
 from splitbrain.harness.workers.pool import RejectedResult
 
@@ -75,7 +75,7 @@ def unpack_runs(runs: list[RunRecord], packed: bytes, root: Path) -> None:
                 marking.prepare_subdirectory(test)
             while True:
                 with suppress(FileExistsError):
-                    (root / run.folder).mkdir(parents=True)
+                    (root / run.folder).mkdir(0o700, parents=True)
                     break
                 number += 1
                 run.folder = f"{first}-{number}"
@@ -84,6 +84,7 @@ def unpack_runs(runs: list[RunRecord], packed: bytes, root: Path) -> None:
             except (OSError, RejectedResult):
                 shutil.rmtree(root / run.folder, ignore_errors=True)
                 raise
+            public_files.open_run_directory(root / run.folder)
             renamed[f"../../{there}"] = f"../../{run.folder}"
     for run in runs:
         if run.folder is not None:

@@ -70,6 +70,7 @@ def check_directory_formats(directory: Path) -> None:
     """Raise NewerFormat if the directory of a run or a night has a file that a newer release wrote."""
     for name in ("test.json", "verdicts.json", "night.json", "repeats.json", "setup.json"):
         _read_version(name, _read_bytes(directory / name), directory / name)
+    _read_version("night.json", _read_bytes(public := directory / ownership.PUBLIC_NIGHT), public)
 
 
 def check_store_formats(root: Path) -> None:

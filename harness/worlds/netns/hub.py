@@ -277,6 +277,21 @@ def _write_id_maps(process: Path, choices: Sequence[IdMaps]) -> None:
                 raise
 
 
+def _open_way_to_homes(homes: Path) -> None:
+    """Cover the run's directory, which is closed to other users, with an open one that has only the homes.
+
+    A program that root starts may change its user by itself, as mysqld does, and must still reach its files.
+    """
+    has_one_user = Path("/proc/self/uid_map").read_text().split()[2:] == ["1"]
+    if has_one_user or not (homes.parent / "test.json").exists() or homes.parent.stat().st_mode & 0o001:
+        return
+    descriptor = os.open(homes, os.O_PATH)
+    linux.mount("tmpfs", str(homes.parent), "tmpfs", 0, "mode=755")
+    homes.mkdir()
+    linux.mount(f"/proc/self/fd/{descriptor}", str(homes), None, linux.MS_BIND | linux.MS_REC)
+    os.close(descriptor)
+
+
 def _add_short_path(node: NodeSpec) -> None:
     """Make all nodes' homes appear by the short path too, in a private directory.
 
@@ -284,6 +299,7 @@ def _add_short_path(node: NodeSpec) -> None:
     can be renamed from there. Only files that move to another run need a mount, which hides the long path.
     """
     real, short = map(os.path.dirname, (node["directory"], node.get("home", node["directory"])))
+    _open_way_to_homes(Path(real))
     with suppress(FileExistsError):  # the nodes may share its directory
         if node.get("is_fixed"):
             os.mkdir(short)

@@ -258,7 +258,8 @@ def test_a_real_run_shows_its_finding_everywhere(tmp_path, table, outcome):
     assert found["outcome"] == outcome, document["text"]
     assert [one["name"] for one in found["log_findings"]] == ["KeyError in server.<module>"]
     assert "KeyError in server.&lt;module&gt;" in (tmp_path / found["report"]).read_text()
-    line = "error in a log: KeyError: '<b>' (in server.<module>); at nodes/n1/log:2"
+    title = "KeyError in server.<module>" if outcome == "valid" else "KeyError: '<b>' (in server.<module>)"
+    line = f"error in a log: {title}; at nodes/n1/log:2"
     assert line in document["text"]
     again = run([*SPLITBRAIN, "check", "--json", found["report"]], tmp_path)
     assert line in again.stderr

@@ -182,7 +182,7 @@ def test_a_trial_with_a_finding_keeps_its_report_and_is_shown_everywhere(monkeyp
 
 def test_errors_in_logs_and_untried_places_are_shown_everywhere(monkeypatch, capfd):
     check = runner.check_history_on_shared_machine
-    error = LoggedError(kind="exception", name="KeyError", message="KeyError: <b>", node="n1", line=7)
+    error = LoggedError(kind="exception", name="KeyError: <b>", message="KeyError: 41", node="n1", line=7)
     monkeypatch.setattr(
         runner,
         "check_history_on_shared_machine",
@@ -200,6 +200,7 @@ def test_errors_in_logs_and_untried_places_are_shown_everywhere(monkeypatch, cap
     store.write(night.list_nights(Path("store"))[0] / "night.json", record)
     main(["index"])
     page, suite = Path("store/index.html").read_text(), ElementTree.parse("store/junit.xml").getroot()[0]
+    assert "KeyError: 41" not in page + printed, "a pass only names an error"
     assert "KeyError: &lt;b&gt;" in page and "log:&lt;i&gt;" in page
     assert suite.findtext("testcase/system-err").endswith("/nodes/n1/log:7")
     assert "Locations never tried: log:<i>" in suite.findtext("system-out")
