@@ -89,17 +89,17 @@ def _rebuild_index(options: argparse.Namespace) -> int:
 
 
 def _run_serve(options: argparse.Namespace) -> int:
-    from splitbrain.harness.campaigns.index.serve import HOST, create_server
+    from splitbrain.harness.campaigns.index.serve import StoreServer
 
     require_directory(options.store)
     try:
         check_store_formats(options.store)
-        serving = create_server(options.store, options.port)
+        serving = StoreServer(options.store, options.port)
     except (OSError, OverflowError) as error:
         why = str(getattr(error, "strerror", None) or error).rstrip(".")
         raise CommandError(f"--port={options.port}: {why}; --port=0 takes any free one") from error
     with serving:
-        print_line(f"http://{HOST}:{serving.server_port}/ shows {options.store}, until Ctrl-C")
+        print_line(f"{serving.url} shows {options.store}, until Ctrl-C")
         try:
             serving.serve_forever()
         except KeyboardInterrupt:

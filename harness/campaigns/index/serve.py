@@ -6,15 +6,17 @@ Rules
 2. The store's page is rendered on request. While it is open, it polls for changes and shows them.
 3. Rendering takes at most `SHARE` of a core, so frequent requests do not slow the runs down.
 4. The server listens only on the loopback interface, and refuses other host names, which prevents DNS
-   rebinding.
-5. Only pages and the nodes' logs are served: other files, such as a node's configuration, hold secrets that
-   the pages hide. A symbolic link is followed only within the store, unless the store is trusted.
+   rebinding. Other users can reach that interface too, so every path begins with a random token. A cookie
+   would also be sent to their servers on other ports.
+5. Only pages and the nodes' logs are served, both with their secrets hidden. A symbolic link is followed only
+   within the store, unless the store is trusted.
 """
 
 from __future__ import annotations
 
 import hashlib
 import os
+import secrets
 import threading
 import time
 from functools import partial
@@ -30,10 +32,13 @@ from splitbrain.harness.campaigns.index.page import REPORT, render_night_page
 from splitbrain.harness.campaigns.index.view import build_night_view
 from splitbrain.harness.report.run_files import load
 from splitbrain.harness.store import StoreError, paths
+from splitbrain.harness.store.public_files import PublicFiles
 
 HOST = "127.0.0.1"
 SHARE = 0.1
 _HERE = ("localhost", HOST)
+_LOG = "nodes/*/log"
+_BLOCK_BYTES = 1 << 20
 
 
 class PageCache:
@@ -66,25 +71,32 @@ class _Handler(SimpleHTTPRequestHandler):
 
     protocol_version = "HTTP/1.1"
 
-    def __init__(self, pages: PageCache, *arguments: object) -> None:
-        self._pages = pages
+    def __init__(self, pages: PageCache, prefix: str, *arguments: object) -> None:
+        self._pages, self._prefix = pages, prefix
         super().__init__(*arguments, directory=str(pages.root))  # type: ignore[arg-type]
 
     def do_GET(self) -> None:
-        if not self._check_host_header():
+        if not (self._check_host_header() and self._check_token()):
             return
-        path = unquote(urlsplit(self.path).path)
-        if path in ("/", f"/{nights.PAGE}"):
+        path = unquote(urlsplit(self.path).path).removeprefix(self._prefix)
+        if not path:  # the page's links are relative
+            self._redirect_to_index()
+        elif path in ("/", f"/{nights.PAGE}"):
             self._send_index_page()
         elif (file := self._resolve_requested_file()) is None:
             self._send_not_found()
         elif self._can_render_missing_report(file):
             self._send_report(file.parent)
+        elif file.match(_LOG) and not path.endswith("/"):
+            self._send_log(file)
         else:
             super().do_GET()
 
     def do_HEAD(self) -> None:
         self.do_GET()
+
+    def translate_path(self, path: str) -> str:
+        return super().translate_path(path.removeprefix(self._prefix))
 
     def copyfile(self, source: Any, outputfile: Any) -> None:
         if self.command != "HEAD":
@@ -94,11 +106,12 @@ class _Handler(SimpleHTTPRequestHandler):
         self._send_not_found()
 
     def guess_type(self, path: str | os.PathLike[str]) -> str:
-        kind = "html" if Path(path).suffix == ".html" else "plain"
+        kind = {".html": "html", ".js": "javascript"}.get(Path(path).suffix, "plain")
         return f"text/{kind}; charset=utf-8"
 
     def end_headers(self) -> None:
         self.send_header("X-Content-Type-Options", "nosniff")  # a log may look like HTML
+        self.send_header("Referrer-Policy", "no-referrer")  # the address has the token
         super().end_headers()
 
     def _send_not_found(self) -> None:
@@ -118,8 +131,8 @@ class _Handler(SimpleHTTPRequestHandler):
             file = Path(os.path.realpath(asked))
         except (OSError, ValueError):  # too long a name, or a null byte
             return None
-        is_public = file.name in (REPORT, nights.PAGE) or file.match("nodes/*/log")
-        return file if is_public and paths.may_open_path(file, self._pages.root) else None
+        is_shown = file.name in (REPORT, nights.PAGE, paths.LOGS) or file.match(_LOG)
+        return file if is_shown and paths.may_open_path(file, self._pages.root) else None
 
     def _check_host_header(self) -> bool:
         """Return whether the request's Host header names this machine. If it does not, respond with 403."""
@@ -127,6 +140,36 @@ class _Handler(SimpleHTTPRequestHandler):
             return True
         self.send_error(HTTPStatus.FORBIDDEN, f"The host name must be {' or '.join(_HERE)}")
         return False
+
+    def _check_token(self) -> bool:
+        """Return whether the request's path begins with the token. If it does not, respond with 403."""
+        given = "/".join(self.path.split("/", 2)[:2])
+        if secrets.compare_digest(given.encode(), self._prefix.encode()):
+            return True
+        self.send_error(HTTPStatus.FORBIDDEN, "Open the whole address that `splitbrain serve` has printed")
+        return False
+
+    def _redirect_to_index(self) -> None:
+        self.send_response(HTTPStatus.FOUND)
+        self.send_header("Location", f"{self._prefix}/")
+        self.send_header("Content-Length", "0")
+        self.end_headers()
+
+    def _send_log(self, file: Path) -> None:
+        """Send a log in blocks, because it may be very long, and may still grow."""
+        try:
+            hide = PublicFiles(file.parents[2]).secrets.hide_output
+            log = paths.require_safe_path(file).open(encoding="utf-8", errors="replace")
+        except (OSError, StoreError):
+            self._send_not_found()
+            return
+        with log:
+            self.send_response(HTTPStatus.OK)
+            self.send_header("Content-Type", self.guess_type(file))
+            self.send_header("Connection", "close")
+            self.end_headers()
+            while self.command != "HEAD" and (block := log.read(_BLOCK_BYTES) + log.readline(_BLOCK_BYTES)):
+                self.wfile.write(hide(block).encode())
 
     def _send_index_page(self) -> None:
         try:
@@ -170,9 +213,11 @@ class _Handler(SimpleHTTPRequestHandler):
         """Discard the access log."""
 
 
-def create_server(root: Path, port: int) -> ThreadingHTTPServer:
-    """Return an HTTP server for the store, ready for `serve_forever`. Port 0 means any free port. Raises
-    OSError."""
-    made = ThreadingHTTPServer((HOST, port), partial(_Handler, PageCache(root)))
-    made.daemon_threads = True
-    return made
+class StoreServer(ThreadingHTTPServer):
+    """An HTTP server for a store, which answers only below its `url`."""
+
+    def __init__(self, root: Path, port: int) -> None:
+        """Listen, ready for `serve_forever`. Port 0 means any free port. Raises OSError."""
+        prefix = f"/{secrets.token_hex(16)}"
+        super().__init__((HOST, port), partial(_Handler, PageCache(root), prefix))
+        self.url = f"http://{HOST}:{self.server_port}{prefix}/"
