@@ -8,7 +8,6 @@ import shutil
 from pathlib import Path
 
 import pytest
-import yaml
 
 from splitbrain.harness import store
 from splitbrain.harness.campaigns.keeping.problem import read_problem
@@ -38,14 +37,8 @@ def download_red_night(tmp_path, night, bug="FORGETS_AT_RESTART", service="githu
     done = run([*SPLITBRAIN, "night", "night.toml", f"--store={STORE}", "--jobs=2", "--seed=1"], runner)
     print(done.stdout)
     assert done.returncode in (1, 4), done.stderr
-    job = yaml.safe_load((EXAMPLES / f"{service}.yml").read_text())
-    if service == "github":
-        (step,) = (step for step in job["jobs"]["night"]["steps"] if "upload" in step.get("uses", ""))
-        settings = step["with"]
-    else:
-        settings = {"name": STORE, "path": "\n".join(job["night"]["artifacts"]["paths"])}
-    upload(settings, runner)
-    (runner / "artifact").rename(checkout / settings["name"])
+    upload(EXAMPLES / f"{service}.yml", runner)
+    (runner / "artifact").rename(checkout / STORE)
     runner.rename(tmp_path / "moved")
     for page in checkout.rglob("report.html"):
         unpack_run_files(page, tmp_path)

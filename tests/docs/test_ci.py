@@ -10,15 +10,19 @@ import sysconfig
 import tomllib
 from html import unescape
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from urllib.parse import unquote, urlsplit
 
 import pytest
 import yaml
 
+from splitbrain.harness.campaigns.hunt.checklist import read_last_tried
 from splitbrain.harness.campaigns.night import plan
-from splitbrain.harness.store import list_runs
+from splitbrain.harness.store import list_runs, night
 from splitbrain.workloads import get_workload_class_paths
-from tests.docs.ci_examples import EXAMPLES, STORE, upload
+from tests.docs.ci_examples import EXAMPLES, STORE, list_published_patterns, upload
+from tests.support import tally
+from tests.support.leaks import find_leaks, read_public_files
 
 WORKFLOW = Path(__file__).parents[2] / ".github" / "workflows" / "night.yml"
 SPLITBRAIN = Path(sysconfig.get_path("scripts")) / "splitbrain"
@@ -58,7 +62,7 @@ def run_workflow(
 ) -> dict[str, int]:
     """Run a job's steps as GitHub does, and return the exit codes of those that fail.
 
-    The job's summary is `told.md`, and its artifact `artifact/`. The store stays, as in the job's cache.
+    The job's summary is `told.md`, and its artifact `artifact/`. Only the cache remains of the store.
     """
     failed: dict[str, int] = {}
     (directory / "told.md").write_text("")
@@ -76,8 +80,17 @@ def run_workflow(
             if code:
                 failed[step["name"]] = code
         elif step["uses"].startswith("actions/upload-artifact@"):
-            upload(step["with"], directory)
+            upload(file, directory)
+    keep_only_cache(file, directory)
     return failed
+
+
+def keep_only_cache(job: Path, directory: Path) -> None:
+    """Replace the store by what the job caches for the next night."""
+    with TemporaryDirectory(dir=directory) as runner:
+        (directory / STORE).rename(Path(runner, STORE))
+        upload(job, Path(runner))
+        Path(runner, "artifact").rename(directory / STORE)
 
 
 def check_links(artifact: Path) -> None:
@@ -111,6 +124,9 @@ def test_our_workflow_publishes_a_night_that_fails_and_never_the_last_nights_sum
         "junit.xml",
         "report.html",
         "issue.md",
+        "runs.jsonl",
+        "night.public.json",
+        "splitbrain-store.txt",
     }
     check_links(tmp_path / "artifact")
     assert run_workflow(WORKFLOW, tmp_path, environment, "--nodes=many") == {"Night": 64}
@@ -148,7 +164,8 @@ def test_the_job_for_gitlab_leaves_its_artifacts_where_it_says(
         assert shell(command, tmp_path, environment)[0] == 0
     assert shell(job["script"][-1], tmp_path, environment)[0] == 1
     assert (tmp_path / job["artifacts"]["reports"]["junit"]).exists()
-    assert [path for path in job["artifacts"]["paths"] if not any(tmp_path.glob(path))] == []
+    unused = [path for path in job["artifacts"]["paths"] if not any(tmp_path.glob(path))]
+    assert all(re.search("/(places|hunts|portability|issues)/", path) for path in unused)
     assert len(list_runs(tmp_path / STORE)) == 2
 
 
@@ -165,6 +182,53 @@ def test_cron_sends_mail_only_when_something_failed(tmp_path: Path, environment:
     assert "Acknowledged writes were lost" in shell(command, tmp_path, as_cron, shell="sh")[1]
     (folder / "night.toml").write_text(NIGHT.replace('setting = "fault=lose-writes"', ""))
     assert shell(command, tmp_path, as_cron, shell="sh") == (0, "")
+
+
+def test_all_jobs_publish_and_cache_the_same_files() -> None:
+    jobs = (WORKFLOW, EXAMPLES / "github.yml", EXAMPLES / "gitlab.yml")
+    assert len({tuple(list_published_patterns(job)) for job in jobs}) == 1
+
+
+def test_gitlab_stops_a_night_while_it_can_still_publish() -> None:
+    job = yaml.safe_load((EXAMPLES / "gitlab.yml").read_text())["night"]
+    assert (job["variables"]["RUNNER_SCRIPT_TIMEOUT"], job["timeout"]) == ("110m", "2 hours")
+
+
+def test_a_night_with_only_the_cache_is_compared_with_the_last(
+    tmp_path: Path, environment: dict[str, str]
+) -> None:
+    (tmp_path / "night.toml").write_text(NIGHT)
+    root, command = tmp_path / STORE, f"splitbrain night night.toml --store={STORE}"
+    assert shell(command, tmp_path, environment)[0] == 1
+    assert "1 new failure" in (root / "summary.md").read_text()
+    keep_only_cache(WORKFLOW, tmp_path)
+    code, output = shell(f"splitbrain night --resume --store={STORE}", tmp_path, environment)
+    assert code == 64 and "resuming needs the private file night.json" in output
+    assert shell(command, tmp_path, environment)[0] == 1
+    assert "1 unresolved failure" in (root / "summary.md").read_text()
+    [second], [first] = (record.entries for record in night.read_recent_nights(root))
+    assert (second.priority, second.seed) == (night.FAILED_BEFORE, first.seed)
+    assert shell(f"splitbrain clean {STORE} --all", tmp_path, environment)[0] == 0
+    assert {file.name for file in root.rglob("*.*")} <= {".gitignore", "splitbrain-store.txt"}
+
+
+@pytest.mark.nightly
+@pytest.mark.usefixtures("real_processes")
+def test_a_hunt_with_only_the_cache_continues_its_table(tmp_path: Path, environment: dict[str, str]) -> None:
+    shutil.copy(tally.__file__, tmp_path)
+    (tmp_path / "tally.toml").write_text(f'{tally.SYSTEM_FILE}\n[settings]\nBROKER = "amqp://mq"\n')
+    hunt = 'system = "tally.toml"\nsetting = "BROKER=amqp://u:swordfish@mq"\nbudget = "3min"\ntrials = 2'
+    (tmp_path / "night.toml").write_text(f'[[hunts]]\n{hunt}\nchecklist = "only"')
+    cells = []
+    for _ in range(2):
+        print(shell(f"splitbrain night night.toml --store={STORE}", tmp_path, environment)[1])
+        [record] = night.read_hunts(night.list_nights(tmp_path / STORE)[0])
+        cells.append({entry.cell for entry in record.entries if entry.cell})
+        keep_only_cache(WORKFLOW, tmp_path)
+        assert not find_leaks(read_public_files(tmp_path / STORE), "swordfish")
+    assert record.hunt and cells[0] and cells[1] - cells[0]
+    tried = read_last_tried(tmp_path / STORE, record.hunt)
+    assert {cell for cell, at in tried.items() if at} == cells[0] | cells[1]
 
 
 def test_their_plan_can_be_read() -> None:

@@ -9,6 +9,24 @@ jobs:
   night:
     runs-on: ubuntu-24.04
     timeout-minutes: 120 # more than the plan's budget: the last runs and their failures are still looked into
+    env:
+      # Other files are raw, and may have secrets. Pull requests can read the cache, so it gets only these too.
+      # [0-9] leaves out the links named `latest`.
+      PUBLISHABLE: |
+        splitbrain-night/index.html
+        splitbrain-night/summary.md
+        splitbrain-night/junit.xml
+        splitbrain-night/runs.jsonl
+        splitbrain-night/splitbrain-store.txt
+        splitbrain-night/places/*.json
+        splitbrain-night/nights/[0-9]*/index.html
+        splitbrain-night/nights/[0-9]*/night.public.json
+        splitbrain-night/nights/[0-9]*/hunts/*/night.public.json
+        splitbrain-night/*/[0-9]*/report.html
+        splitbrain-night/*/[0-9]*/portability/report.html
+        splitbrain-night/*/[0-9]*/portability/issue.md
+        splitbrain-night/*/[0-9]*/issue.md
+        splitbrain-night/*/[0-9]*/issues/*/issue.md
     steps:
       - uses: actions/checkout@v5 # with kept-failures/, whose open failures do not fail the job
       - uses: actions/setup-python@v6
@@ -23,7 +41,7 @@ jobs:
       - name: Fetch the nights before, for the history on the page
         uses: actions/cache/restore@v5
         with:
-          path: splitbrain-night
+          path: ${{ env.PUBLISHABLE }}
           key: night-${{ github.run_id }}
           restore-keys: night-
       - name: Night
@@ -38,16 +56,7 @@ jobs:
         uses: actions/upload-artifact@v6
         with:
           name: splitbrain-night # `gh run download` unpacks it where the summary's commands expect it
-          path: | # Other files are raw, and may have secrets. [0-9] leaves out the links named `latest`.
-            splitbrain-night/index.html
-            splitbrain-night/summary.md
-            splitbrain-night/junit.xml
-            splitbrain-night/nights/[0-9]*/index.html
-            splitbrain-night/*/[0-9]*/report.html
-            splitbrain-night/*/[0-9]*/portability/report.html
-            splitbrain-night/*/[0-9]*/portability/issue.md
-            splitbrain-night/*/[0-9]*/issue.md
-            splitbrain-night/*/[0-9]*/issues/*/issue.md
+          path: ${{ env.PUBLISHABLE }}
       - name: Forget all but the last runs of each test
         if: always()
         run: splitbrain clean --keep=3 --max-size=2GB splitbrain-night
@@ -55,5 +64,5 @@ jobs:
         if: always()
         uses: actions/cache/save@v5
         with:
-          path: splitbrain-night
+          path: ${{ env.PUBLISHABLE }}
           key: night-${{ github.run_id }}

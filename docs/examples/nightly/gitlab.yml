@@ -9,6 +9,8 @@ night:
     - if: $CI_PIPELINE_SOURCE == "schedule"
   image: python:3.12
   timeout: 2 hours # more than the plan's budget: the last runs and their failures are still looked into
+  variables:
+    RUNNER_SCRIPT_TIMEOUT: 110m # less than the job's, after which GitLab would publish nothing
   before_script:
     - rm -f splitbrain-night/index.html splitbrain-night/summary.md splitbrain-night/junit.xml # a failed installation would publish the cached ones
     - apt-get update && apt-get install --yes libnftables1
@@ -18,16 +20,24 @@ night:
     - splitbrain night night.toml --store=splitbrain-night # the open failures in kept-failures/ do not fail the job
   cache: # the nights before, for the history on the page
     key: night
-    paths: [splitbrain-night]
-    when: always
-  artifacts:
-    paths: # Other files are raw, and may have secrets. [0-9] leaves out the links named `latest`.
+    paths: &publishable # Other files are raw, and may have secrets. [0-9] leaves out the links named `latest`.
       - splitbrain-night/index.html
       - splitbrain-night/summary.md
       - splitbrain-night/junit.xml
+      - splitbrain-night/runs.jsonl
+      - splitbrain-night/splitbrain-store.txt
+      - splitbrain-night/places/*.json
       - splitbrain-night/nights/[0-9]*/index.html
-      - splitbrain-night/*/[0-9]*/**/report.html
-      - splitbrain-night/*/[0-9]*/**/issue.md
+      - splitbrain-night/nights/[0-9]*/night.public.json
+      - splitbrain-night/nights/[0-9]*/hunts/*/night.public.json
+      - splitbrain-night/*/[0-9]*/report.html
+      - splitbrain-night/*/[0-9]*/portability/report.html
+      - splitbrain-night/*/[0-9]*/portability/issue.md
+      - splitbrain-night/*/[0-9]*/issue.md
+      - splitbrain-night/*/[0-9]*/issues/*/issue.md
+    when: always
+  artifacts:
+    paths: *publishable
     when: always
     expire_in: 30 days
     reports:
