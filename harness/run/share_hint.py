@@ -1,4 +1,4 @@
-"""Suggests `--share` for a failed run whose system may need a path in a private temporary directory.
+"""Suggests `--share` for a failed run whose system may need a private path, or was refused a write.
 
 Each node of the `netns` world has its own /tmp. Replicas that share a SQLite file there, or a client that
 uses a node's Unix socket, fail for that reason alone.
@@ -12,6 +12,9 @@ Rules
 
 from __future__ import annotations
 
+import errno
+import os
+import re
 from collections import defaultdict
 from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
@@ -38,7 +41,14 @@ def find_share_hint(
 ) -> str:
     """Return the hint for a run that has just ended in `world`, or ""."""
     is_cut_short = any(one.kind in ("interrupted", "store") for one in results.problems)
-    if results.outcome in KEPT or is_cut_short or not (entries := _get_entries(record, world)):
+    if results.outcome in KEPT or is_cut_short or not isinstance(world, WorldWithPrivateDirectories):
+        return ""
+    errors = [one.error.message for one in results.problems if one.error]
+    text = "\n".join([results.summary, *(one.message for one in results.problems), *errors])
+    if refused := _find_refused_path(text, world.read_only_paths):
+        share = ",".join(filter(None, [record.share, refused]))
+        return f"the nodes have no writable copy of {refused}. To let them change it, use --share={share}"
+    if not (entries := _get_entries(record, world)):
         return ""
     return explain_failures(record, entries, _list_early_failures(history, results, build_checkers))
 
@@ -73,6 +83,21 @@ def explain_failures(record: TestRecord, entries: Sequence[PrivateEntry], failur
     inside += [one for one in alone if one.is_named_by_other_node]
     inside += channels if len({one.node for one in channels}) > 1 else []
     return _format_hint(record, entries, outside, inside)
+
+
+def _find_refused_path(text: str, read_only_paths: Sequence[str]) -> str | None:
+    """Return the path at which the copy of the machine's files has caused an error that `text` quotes."""
+    for line in text.splitlines():
+        named = re.findall(r"""(?<![\w.])/[^\s'"`:,]+""", line)
+        if os.strerror(errno.EOVERFLOW).lower() in line.lower() and named:  # its owner is another user
+            return str(next(filter(os.path.exists, [named[-1], *Path(named[-1]).parents])))
+        if re.search(r"(?i)read-?only", line):
+            found = [path for path in read_only_paths if any(Path(one).is_relative_to(path) for one in named)]
+            # SQLite's error names no file.
+            found += [path for path in read_only_paths if Path(path).is_relative_to(Path.cwd())]
+            if found:
+                return found[0]
+    return None
 
 
 def _get_entries(record: TestRecord, world: World) -> Sequence[PrivateEntry]:

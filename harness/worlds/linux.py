@@ -34,6 +34,7 @@ MS_BIND = 0x1000
 MS_MOVE = 0x2000
 MS_REC = 0x4000
 MS_PRIVATE = 0x40000
+MS_SLAVE = 0x80000
 MS_SHARED = 0x100000
 
 _MNT_DETACH = 2
@@ -68,7 +69,7 @@ def setns(fd: int, flag: int) -> None:
 
 
 def mount(source: str, target: str, kind: str | None, flags: int = 0, options: str | None = None) -> None:
-    kind_bytes, options_bytes = (None if text is None else text.encode() for text in (kind, options))
+    kind_bytes, options_bytes = (None if text is None else os.fsencode(text) for text in (kind, options))
     call = _libc.mount(os.fsencode(source), os.fsencode(target), kind_bytes, flags, options_bytes)
     _raise_on_error(call, f"mount {target}")
 
@@ -76,6 +77,10 @@ def mount(source: str, target: str, kind: str | None, flags: int = 0, options: s
 def unmount(target: str) -> None:
     """Unmount `target` lazily: processes that are using the file system keep it until they are done."""
     _raise_on_error(_libc.umount2(os.fsencode(target), _MNT_DETACH), f"unmount {target}")
+
+
+def pivot_root(new_root: str, put_old: str) -> None:
+    _raise_on_error(_libc.pivot_root(os.fsencode(new_root), os.fsencode(put_old)), "pivot_root")
 
 
 def pidfd_open(pid: int) -> int:

@@ -182,6 +182,8 @@ class WorldWithPrivateDirectories(ConfigurableWorld, Protocol):
 
     private_entries: Sequence[PrivateEntry]
     """What they held when the last cluster was closed."""
+    read_only_paths: Sequence[str]
+    """The user's paths of which that cluster's nodes had no writable copy."""
 
 
 class SystemOptions(Protocol):

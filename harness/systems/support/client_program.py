@@ -205,6 +205,8 @@ def find_program_problem(
             _check_functions(_parse_greeting(line.partition(b"\n")[0]), called)
     except OSError as error:
         return f"{name} cannot be started: {error.strerror}"
+    except subprocess.SubprocessError:  # `isolate` has failed in the child
+        return f"{name} cannot be started in a private copy of the working directory"
     except ValueError as error:
         return f"{name} {error}"
     return None

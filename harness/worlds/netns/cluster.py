@@ -7,20 +7,23 @@ Rules
 2. When the harness exits, however that happens, so does the helper, and with it every process, interface,
    mount and rule. The helper and the nodes have their own sessions, so Ctrl-C reaches only the harness.
 3. A node resembles a host: it has its own interfaces, host name, process ids and /proc, and it can resolve
-   the other nodes' names. It shares this machine's files, except for what it creates in a temporary
-   directory (`netns.temporary`). Its processes run as root of the world's user namespace, or as another user
-   in a nested one. Outside, they all belong to the user who runs the harness.
+   the other nodes' names. Outside the homes and `--share`, the nodes have one private copy of this machine's
+   files (`netns.file_copy`), and each has its own temporary directories (`netns.temporary`). Its processes
+   run as root of the world's user namespace, or as another user in a nested one. Outside, they all belong to
+   the user who runs the harness.
 4. After a cut heals, an established TCP connection resumes at the kernel's next retransmission, which may
    take up to twice as long as the cut lasted. Recovery bounds must allow for that, as on any network.
-5. A client program has its own temporary directories too. In a run without one, clients and load scripts use
-   the machine's, where adapters and users look for their files.
+5. Clients have a copy too, from which their output is kept (`netns.client_files`). A client program also has
+   its own temporary directories. In a run without one, clients and load scripts use those of their copy.
 """
 
 from __future__ import annotations
 
 import asyncio
+import compileall
 import json
 import os
+import re
 import socket
 import subprocess
 import sys
@@ -57,7 +60,7 @@ from splitbrain.harness.worlds.capabilities import (
 )
 from splitbrain.harness.worlds.disk.change_trap import ChangePattern
 from splitbrain.harness.worlds.links.reset import RESET_CAPABILITIES
-from splitbrain.harness.worlds.netns import temporary
+from splitbrain.harness.worlds.netns import client_files, temporary
 from splitbrain.harness.worlds.netns.addresses import NETWORK, AddressBook
 from splitbrain.harness.worlds.netns.hub_server import ForkedHub, HubServer
 from splitbrain.harness.worlds.netns.published import PublishedDirectory
@@ -123,12 +126,13 @@ class Netns:
         self.client_words: Sequence[str] = ()
         self.has_short_homes = False
         self.private_entries: Sequence[PrivateEntry] = ()
+        self.read_only_paths: Sequence[str] = ()
 
     def list_configured_hosts(self) -> None:
         """Check the options. Raises SetupError."""
         if self.options["egress"] == "allow":
             raise SetupError("--egress=allow: the netns world has no route to outside hosts; use --compose")
-        self._list_shared_entries()
+        self._plan_sharing()
 
     def _list_share_items(self) -> list[str]:
         return [*filter(None, map(str.strip, (self.options["share"] or "").split(",")))]
@@ -144,50 +148,53 @@ class Netns:
                 common[directory] = common.get(directory, False) or item.startswith(WITHIN_RUN)
         return common
 
-    def _list_shared_entries(self) -> list[str]:
-        """Return the temporary directories, and their entries, that the run names. Raises SetupError."""
-        entries = []
-        for path in self._list_share_items():
-            if path.startswith((AMONG_NODES, WITHIN_RUN)):
+    def _list_opened_paths(self) -> list[str]:
+        """Return the paths at which `--share` gives the run the machine's own files. Raises SetupError."""
+        opened = []
+        for item in self._list_share_items():
+            if item.startswith((AMONG_NODES, WITHIN_RUN)):
                 continue
-            expanded = os.path.expanduser(path)
-            entry = temporary.find_entry(expanded)
-            if not os.path.lexists(expanded) and (entry is None or os.sep not in path):
-                raise SetupError(
-                    f"--share={path}: there is no such path. Without --compose or --manifests, it takes "
-                    f"absolute paths in {', '.join(temporary.list_temporary_directories())}"
-                )
-            entries += [entry] if entry else []
-        return self._widen_missing_entries([*entries, *_find_entries_in_words(self.user_words)], "nodes")
+            path = Path(os.path.expanduser(item)).absolute()
+            # Only an existing path can be mounted, and a new one may become a file or a directory.
+            existing = next(one for one in (path, *path.parents) if os.path.exists(one))
+            if existing != path:
+                if os.sep not in item or temporary.find_entry(str(path)) is None:
+                    raise SetupError(f"--share={item}: there is no such path; create it first")
+                self.tell(f"{item} does not exist yet, so the run shares all of {existing}; create it first")
+            opened.append(str(existing))
+        return opened
 
-    def _widen_missing_entries(self, entries: Sequence[str], users: str) -> list[str]:
-        """Replace each that does not exist by its directory, and say so of `users`. Raises SetupError."""
-        shared, common = [], self._find_common_directories()
-        for entry in entries:
-            if entry in common:
-                raise SetupError(f"--share names {entry} with and without a prefix; remove one of them")
+    def _plan_sharing(self) -> tuple[list[str], list[str], dict[str, bool]]:
+        """Return `opened`, `shared` and `common` for `hub.NodeSpec`. Raises SetupError."""
+        opened, common = self._list_opened_paths(), self._find_common_directories()
+        shared = [*filter(None, map(temporary.find_entry, {*opened, *map(os.path.realpath, opened)}))]
+        if both := sorted(common.keys() & shared):
+            raise SetupError(f"--share names {both[0]} with and without a prefix; remove one of them")
+        for entry in _find_entries_in_words(self.user_words):
             if os.path.lexists(entry):
                 shared.append(entry)
             elif (directory := os.path.dirname(entry)) not in (*shared, *common):
-                # Only an existing path can be mounted, and this one may become a file or a directory.
-                shared.append(directory)
+                common[directory] = os.access(directory, os.W_OK)
                 self.tell(
-                    f"the run names {entry}, which does not exist yet, so its {users} share all of "
+                    f"the run names {entry}, which does not exist yet, so its nodes share all of "
                     f"{directory}; create it first, or use a path in each node's own directory"
                 )
-        return shared
+        return opened, shared, common
 
-    def _list_client_entries(self, command: Sequence[str]) -> list[str]:
-        """Return what a client program shares with the machine because its command names it."""
-        existing = filter(os.path.lexists, temporary.find_named_entries([*command, *os.environ.values()]))
-        return [*existing, *self._widen_missing_entries(_find_entries_in_words(command), "clients")]
+    def _list_named_paths(self) -> list[str]:
+        """Return the directories in which the run's programs probably write."""
+        texts = [*self.user_words, *self.client_words, *os.environ.values(), os.path.expanduser("~")]
+        paths = {path for text in texts for path in re.findall(r"""/[^\s'",;:=&|<>()]+""", text)}
+        found = filter(os.path.isdir, {*paths, *map(os.path.dirname, paths), os.curdir})
+        return sorted(map(os.path.abspath, found))
 
     def prepare_client_probe(self, command: Sequence[str]) -> Callable[[], None]:
+        from splitbrain.harness.worlds.netns.isolation import Isolation  # Windows lacks its imports
+
         quiet = Netns()  # the run reports what it shares
         quiet.options = self.options
-        return temporary.Isolation(
-            frozenset({*quiet._list_shared_entries(), *quiet._list_client_entries(command)})
-        )
+        opened, shared, _ = quiet._plan_sharing()
+        return Isolation(frozenset(opened), frozenset(shared))
 
     def find_setup_problem(self) -> str | None:
         """Return why this machine cannot run the `netns` world and how to fix that, or None if it can.
@@ -244,16 +251,16 @@ class Netns:
             [*nodes, *spared], directory, disks=bool(self.needed & {*DISK_CAPABILITIES, DISK_JOURNAL})
         )
         cluster.capabilities |= self.needed & {*SYSCALL_CAPABILITIES, *PLUG_CAPABILITIES, DISK_JOURNAL}
-        cluster._tell, cluster._shared = self.tell, self._list_shared_entries()
-        cluster._common = self._find_common_directories()
-        self.private_entries = cluster._private_entries  # which it fills when it closes
+        cluster._tell, cluster._named = self.tell, self._list_named_paths()
+        cluster._opened, cluster._shared, cluster._common = self._plan_sharing()
+        # It fills these when it closes.
+        self.private_entries, self.read_only_paths = cluster._private_entries, cluster._read_only_paths
         cluster._has_fixed_homes = bool(self.needed & {DISK_JOURNAL, FIXED_HOMES})
         if cluster._has_fixed_homes or self.has_short_homes:
             cluster._short_homes = _choose_short_homes(cluster._shared)
         if cluster._has_fixed_homes and cluster._short_homes != FIXED_HOMES_PATH:
             raise SetupError("crash images need a private /run on each node; share only existing paths in it")
-        if self.client_words:
-            cluster._client_entries = self._list_client_entries(self.client_words)
+        cluster._has_client_program = bool(self.client_words)
         try:
             await cluster._boot(self.services)
             for node in cluster._hosts if DISK_JOURNAL in self.needed else ():
@@ -352,6 +359,14 @@ def _build_hub_environment() -> dict[str, str]:
     return {**os.environ, "PYTHONPATH": os.pathsep.join(path)}
 
 
+@cache
+def _compile_proconsul() -> None:
+    """Write its bytecode. What the nodes write ends with their run, so each run would compile it again."""
+    sources = ROOT / "splitbrain" / "impl"
+    if not sys.dont_write_bytecode and os.access(sources, os.W_OK):
+        compileall.compile_dir(sources, quiet=2)
+
+
 def start_hub_server() -> HubServer:
     """Make the clusters of this process and of its forks open faster. Raises OSError."""
     global _hub_server
@@ -374,6 +389,9 @@ class NetnsCluster(GoroutineHolds, CallWatching):
         self._helper: subprocess.Popen[bytes] | ForkedHub | None = None
         self._transports: WeakSet[asyncio.Transport] = WeakSet()
         self._tell: Callable[[str], None] = lambda line: None
+        self._opened: Sequence[str] = ()
+        self._named: Sequence[str] = ()
+        self._read_only_paths: list[str] = []
         self._shared: Sequence[str] = ()
         self._common: Mapping[str, bool] = {}
         self._published: dict[str, PublishedDirectory] = {}
@@ -385,8 +403,7 @@ class NetnsCluster(GoroutineHolds, CallWatching):
         self._has_fixed_homes = False
         self._short_homes: str | None = None
         """The directory in which the nodes see their homes, unless that is the run's."""
-        self._client_entries: Sequence[str] | None = None
-        """What the client program shares in addition to `_shared`, or None if there is no such program."""
+        self._has_client_program = False
         self.first_wipe_ns: int | None = None
         """When a disk was first wiped or swapped, on the machine's monotonic clock."""
 
@@ -428,6 +445,8 @@ class NetnsCluster(GoroutineHolds, CallWatching):
             }
             for node, fd in zip(self.nodes, fds[1:], strict=True)
         ]
+        opened = [*self._opened, str(self._directory), *filter(None, common.values())]
+        specs[0] |= {"opened": opened, "named": self._named}
         try:
             await self._hub.request(
                 {"op": "boot", "parent": os.getpid(), "nodes": specs, "hosts": str(names)}
@@ -463,6 +482,10 @@ class NetnsCluster(GoroutineHolds, CallWatching):
         await self._hold_down(node)
         await self._vanish(node, SILENT_KILL_STEPS)
         await self._hosts[node].request({"op": "address", "address": self._address_book.move(node)})
+
+    def get_python_command(self, node: str) -> Sequence[str]:
+        _compile_proconsul()
+        return super().get_python_command(node)
 
     def get_home_directory(self, node: str) -> str:
         path = self._get_home_path(node)
@@ -550,6 +573,7 @@ class NetnsCluster(GoroutineHolds, CallWatching):
         for path in temporary.find_named_entries([*argv, *env.values()]):
             self._hosts_by_named_path[path].add(node)
         self._started.add(node)
+        await self._send_request_to_hub({"op": "refresh"})
         await self._boot_node(node)
         self._address_book.publish(node)
         await self._start_process(node, self._locate_program(node, argv), {**os.environ, **env}, user)
@@ -576,6 +600,7 @@ class NetnsCluster(GoroutineHolds, CallWatching):
         for path in temporary.find_named_entries(argv):
             self._hosts_by_named_path[path].add(node)
             self._paths_in_commands.add(path)
+        await self._send_request_to_hub({"op": "refresh"})
         result = await self._hosts[node].run(argv, dict(os.environ), timeout, user)
         for one in self._published.values():
             one.update()  # the caller may open the command's files at once
@@ -618,8 +643,7 @@ class NetnsCluster(GoroutineHolds, CallWatching):
 
     def _list_shared_with_clients(self) -> list[str]:
         """Apply rule 5. The directory with the homes must be private, so its entries are shared singly."""
-        wanted = self._client_entries
-        shared = [*(temporary.list_temporary_directories() if wanted is None else wanted)]
+        shared = [] if self._has_client_program else [*temporary.list_temporary_directories()]
         if (directory := os.path.dirname(self._short_homes or "")) in shared:
             shared.remove(directory)
             shared += glob(f"{directory}/*", include_hidden=True)
@@ -627,8 +651,9 @@ class NetnsCluster(GoroutineHolds, CallWatching):
 
     async def _collect_private_entries(self) -> None:
         async with asyncio.timeout(_LISTING_TIMEOUT_SECONDS):
-            listings = await self._get_hub().send_request_for_result({"op": "private entries"})
-        clients = () if self._client_entries is None else repeat(_CLIENT_PROGRAM)
+            read_only, *listings = await self._get_hub().send_request_for_result({"op": "private entries"})
+        self._read_only_paths += read_only
+        clients = repeat(_CLIENT_PROGRAM) if self._has_client_program else ()
         for node, rows in zip(chain(self._hosts, clients), listings, strict=False):
             for path, kind, was_read in rows:
                 directory = max(filter(Path(path).is_relative_to, temporary.list_temporary_directories()))
@@ -671,6 +696,11 @@ class NetnsCluster(GoroutineHolds, CallWatching):
             # Once the helper has exited, the kernel has killed everything in the world's pid namespace.
             await _await_exit(self._helper)
             self._helper = None
+            if (rewritten := self._directory / client_files.REWRITTEN).exists():
+                self._tell(
+                    f"the clients rewrote existing files, whose new versions are in {rewritten}; "
+                    "to change the files themselves, name them with --share"
+                )
         # The kernel may remove a node's interface before its connections have sent their last segments.
         for stream in self._transports:
             stream.abort()

@@ -23,8 +23,9 @@ Requests are JSON, as in `node.init`. The first one creates the world:
 
     {"op": "boot", "parent": pid, "nodes": [{"name": "n1", "directory": path, "address": a, "fd": fd}, ...],
      "hosts": path of the file to mount over /etc/hosts}
-    {"op": "private entries"}                 returns `netns.private_entries` of each node, and then of
-                                              each client host in the hub's network
+    {"op": "refresh"}                         show the machine's new files to the next process
+    {"op": "private entries"}                 returns the read-only paths, `netns.private_entries` of each
+                                              node, and then of each client host in the hub's network
     {"op": "socket"}                          returns a TCP socket in the hub's network
     {"op": "cut", "links": [[0, 1], ...]}     drop packets from node 0 to node 1, and heal other links
     {"op": "dropped"}                         returns the cut's count of packets, except for its "probe ports"
@@ -35,7 +36,8 @@ Requests are JSON, as in `node.init`. The first one creates the world:
         + two file descriptors: start a client host in the node's network, or in the hub's. The first
         is its socket to the harness, which becomes descriptor 3. The second receives its output.
 
-`links.bridge` implements cuts and shapes, and `netns.resolver` the hub's name server.
+`links.bridge` implements cuts and shapes, and `netns.resolver` the hub's name server. The hub has the
+machine's files, whereas its nodes and client hosts have a copy (`netns.file_copy`).
 """
 
 from __future__ import annotations
@@ -52,7 +54,8 @@ from typing import TYPE_CHECKING, NamedTuple, NoReturn, NotRequired, TypedDict
 
 from splitbrain.harness import remedies
 from splitbrain.harness.worlds import linux
-from splitbrain.harness.worlds.netns import resolver
+from splitbrain.harness.worlds.netns import client_files, resolver
+from splitbrain.harness.worlds.netns.file_copy import FileCopy, Layer, list_bound_sockets
 from splitbrain.harness.worlds.netns.private_entries import list_private_entries
 from splitbrain.harness.worlds.netns.temporary import TemporaryDirectories
 from splitbrain.harness.worlds.node import init
@@ -79,8 +82,12 @@ class NodeSpec(TypedDict):
     """This process's file descriptor of the node's control socket."""
     disk: bool
     """Whether the node supports disk and power faults."""
+    opened: NotRequired[Sequence[str]]
+    """The paths at which the node has the machine's own files. Only the first has this, and `named`."""
+    named: NotRequired[Sequence[str]]
+    """Paths at which it probably writes."""
     shared: NotRequired[Sequence[str]]
-    """The temporary directories, and their entries, that the node shares with the machine."""
+    """The temporary directories, and their entries, that it takes from the run's copy of the files."""
     common: NotRequired[Mapping[str, str | None]]
     """Those that it shares with the hub and the other nodes. All nodes have the same, and `shared` too."""
     home: NotRequired[str]
@@ -171,6 +178,7 @@ def create_nodes_and_hub(parent: int, nodes: Sequence[NodeSpec], hosts: str | No
     if os.getppid() != parent:
         sys.exit("the harness ended while this process started")
     remedies.detect_machine()  # in the namespaces, the user is root and /proc is new
+    sockets = list_bound_sockets()
     _enter_user_namespace()
     flags = (
         linux.CLONE_NEWNET | linux.CLONE_NEWNS | linux.CLONE_NEWPID | linux.CLONE_NEWUTS | linux.CLONE_NEWIPC
@@ -188,15 +196,21 @@ def create_nodes_and_hub(parent: int, nodes: Sequence[NodeSpec], hosts: str | No
     with _convert_os_errors("mount /proc for a pid namespace"):
         linux.mount("none", "/", None, linux.MS_REC | linux.MS_PRIVATE)
         linux.mount("proc", "/proc", "proc")
-    if hosts is not None and os.path.exists("/etc/hosts"):
-        with _convert_os_errors("mount a file of host names"):
-            linux.mount(hosts, "/etc/hosts", None, linux.MS_BIND)
-    with _convert_os_errors("mount a resolver configuration"):
-        resolver.mount_configuration(HUB_ADDRESS)
-    hub = Hub(nodes)
+    with _convert_os_errors("mount a private copy of the machine's files"):
+        files = FileCopy(nodes[0].get("opened", ()), nodes[0].get("named", ()), sockets)
+    hub = Hub(nodes, files, hosts)
     if hosts is not None:
         _start_name_server(Path(hosts))
     return hub
+
+
+def _mount_host_names(files: Layer, hosts: str | None) -> None:
+    with files.visit():
+        if hosts is not None and os.path.exists("/etc/hosts"):
+            with _convert_os_errors("mount a file of host names"):
+                linux.mount(hosts, "/etc/hosts", None, linux.MS_BIND)
+        with _convert_os_errors("mount a resolver configuration"):
+            resolver.mount_configuration(HUB_ADDRESS)
 
 
 def _start_name_server(hosts: Path) -> None:
@@ -309,7 +323,21 @@ def _add_short_path(node: NodeSpec) -> None:
         linux.mount(real, short, None, linux.MS_BIND | linux.MS_REC)
 
 
-def _fork_node(node: NodeSpec, temporary: TemporaryDirectories) -> tuple[int, int]:
+def _has_propagating_disks(node: NodeSpec) -> bool:
+    """Return whether the node's faulty disk must appear by both paths of its home, and to the clients."""
+    return node["disk"] and node.get("home") not in (None, node["directory"])
+
+
+def _enter_files(files: Layer, node: NodeSpec) -> None:
+    """Make `files` the root of the calling process's new mount namespace."""
+    if _has_propagating_disks(node):
+        homes = os.path.realpath(os.path.dirname(node["directory"]))
+        files.bind(homes, homes)
+    linux.mount("proc", f"{files.root}/proc", "proc")
+    files.enter()
+
+
+def _fork_node(node: NodeSpec, files: Layer, temporary: TemporaryDirectories) -> tuple[int, int]:
     """Fork the node's init process, and return its pid and the read end of a pipe.
 
     The init writes JSON to the pipe: null when it is ready, or [errno, message] if it failed.
@@ -324,6 +352,8 @@ def _fork_node(node: NodeSpec, temporary: TemporaryDirectories) -> tuple[int, in
     if pid == 0:
         _close_fds_except(node["fd"], ready_write)
         try:
+            linux.unshare(linux.CLONE_NEWNS)
+            _enter_files(files, node)
             init.enter_node_namespaces(node["name"], "/")
             temporary.mount_remaining()
             _add_short_path(node)
@@ -432,15 +462,18 @@ class Hub:
     It handles the harness's requests, such as cutting links. It is pid 1 of the outermost pid namespace.
     """
 
-    def __init__(self, nodes: Sequence[NodeSpec]) -> None:
-        self._first_node = nodes[0]
+    def __init__(self, nodes: Sequence[NodeSpec], files: FileCopy, hosts: str | None) -> None:
+        self._first_node, self._files, self._hosts_file = nodes[0], files, hosts
+        self._client_files: Layer | None = None
+        _mount_host_names(files, hosts)
         with _convert_os_errors("mount a temporary directory for the nodes"):
-            if nodes[0]["disk"] and nodes[0].get("home") not in (None, nodes[0]["directory"]):
-                real = os.path.dirname(nodes[0]["directory"])  # so that clients see the faulty disks too
+            if _has_propagating_disks(nodes[0]):
+                real = os.path.dirname(nodes[0]["directory"])
                 linux.mount(real, real, None, linux.MS_BIND | linux.MS_REC)
                 linux.mount("none", real, None, linux.MS_SHARED)
-            self._temporary = TemporaryDirectories(nodes[0].get("shared", ()), nodes[0].get("common", {}))
-        started = [_fork_node(node, self._temporary) for node in nodes]
+            with files.visit():
+                self._temporary = TemporaryDirectories(nodes[0].get("shared", ()), nodes[0].get("common", {}))
+        started = [_fork_node(node, files, self._temporary) for node in nodes]
         self._pids = [pid for pid, _ in started]
         """The nodes' inits, and then the parents of the client hosts in the hub's network."""
         for _, ready_read in started:
@@ -469,6 +502,22 @@ class Hub:
         self._client_network = f"/proc/{pid}/ns/net"
         self.bridge.watch_calls(names, [BridgePort(_format_port_name(_CLIENTS), _make_mac_address(_CLIENTS))])
 
+    def _refresh_files(self) -> None:
+        self._files.refresh()
+        if self._client_files is not None:
+            self._client_files.refresh()
+
+    def _keep_client_files(self) -> None:
+        if self._client_files is None:
+            return
+        self._refresh_files()
+        for pid in self._pids[len(self._networks) :]:
+            with suppress(OSError):  # the wait ends with ECHILD, because SIGCHLD is ignored
+                os.kill(pid, signal.SIGUSR1)
+                os.waitpid(pid, 0)
+        rewritten = Path(self._first_node["directory"]).with_name(client_files.REWRITTEN)
+        client_files.export(self._client_files.changes, rewritten)
+
     def spawn_client_host(
         self,
         node_number: int | None,
@@ -485,7 +534,10 @@ class Hub:
         for what the nodes share and for `shared`.
         """
         sock, log = fds
-        self._temporary.prepare_process([*argv, *env.values()])
+        self._refresh_files()
+        if self._client_files is None:
+            self._client_files = self._files.create_client_layer()
+            _mount_host_names(self._client_files, self._hosts_file)
         actions = [
             (os.POSIX_SPAWN_DUP2, log, 1),
             (os.POSIX_SPAWN_DUP2, log, 2),
@@ -496,9 +548,15 @@ class Hub:
         ):
             if (pid := os.fork()) == 0:
                 try:
+                    working = os.getcwd()
                     linux.unshare(linux.CLONE_NEWNS)
+                    for path in sorted(self._first_node.get("common", ())):
+                        self._client_files.bind(self._files.root + path, path)
+                    _enter_files(self._client_files, self._first_node)
                     self._temporary.mount_remaining(shared, is_for_clients=True)
+                    self._temporary.prepare_process([*argv, *env.values()])
                     _add_short_path(self._first_node)
+                    os.chdir(working)
                     defaults = (signal.SIGCHLD, *init.IGNORED_BY_PYTHON)
                     linux.spawn_detached([*argv, "3"], env, file_actions=actions, setsigdef=defaults)
                     _close_fds_except()
@@ -520,10 +578,7 @@ class Hub:
         while True:
             message, fds, _, _ = socket.recv_fds(control, init.MESSAGE_BYTES_MAX, 2, socket.MSG_CMSG_CLOEXEC)
             if not message:
-                for pid in self._pids[len(self._networks) :]:
-                    with suppress(OSError):  # the wait ends with ECHILD, because SIGCHLD is ignored
-                        os.kill(pid, signal.SIGUSR1)
-                        os.waitpid(pid, 0)
+                self._keep_client_files()
                 os._exit(0)
             request = json.loads(message)
             try:
@@ -537,8 +592,10 @@ class Hub:
                     case "dropped":
                         control.send(json.dumps({"told": self.bridge.count_dropped_packets()}).encode())
                         continue
+                    case "refresh":
+                        self._refresh_files()
                     case "private entries":
-                        entries = [list_private_entries(pid) for pid in self._pids]
+                        entries = [self._files.read_only, *map(list_private_entries, self._pids)]
                         control.send(json.dumps({"told": _shorten(entries)}).encode())
                         continue
                     case "shape":

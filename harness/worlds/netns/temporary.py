@@ -1,27 +1,25 @@
 """Gives a node or a client program its own /tmp, /var/tmp, /run and /dev/shm, with the machine's files.
 
 Each of these directories is covered by a tmpfs, so what the node creates there is its own and ends with the
-run. The machine's entries are then put into that tmpfs.
+run. The machine's entries are then put into that tmpfs. Here, "the machine" is the run's copy of its files
+(`netns.file_copy`), so sharing an entry changes the real one only if `--share` names it.
 
 Rules
 -----
 1. A directory is shared, with all that is below it. The store and pytest's `tmp_path` are usually in one.
    The JVM's counters are left out: their files are named by process ids, which repeat in each namespace.
 2. A file is copied, so that the node can replace a leftover such as a pid file. A file that is too large, or
-   that the user may not read, is mounted read-only.
-3. A socket or a pipe is left out, because it leads to a program outside the run.
+   that the user may not read, is shared.
+3. A socket or a pipe is left out.
 4. An existing file, socket or pipe is shared if `--share` names it, or a process's arguments or environment.
    It is a symbolic link, which the node can still remove in order to create its own.
 5. What the machine creates, changes or removes during the run reaches the node when it next starts a
    process. That never replaces what the node has created or changed.
 6. A directory that is *common* to a run follows the same rules, but the hub covers it before it creates the
    nodes. They inherit that cover, so they see each other's entries.
-7. Clients work for the user, who may want to read their files. What they cannot get as a copy is a link, and
-   what they create or change is copied to the machine when the run ends, unless the machine's entry has
-   changed too. Locks and pid files are not, because they would stop the next run's clients.
-
-An overlay file system would do most of this. A user namespace cannot mount one over a directory that has
-mounts below it, as /run does.
+7. Clients work for the user, who may want to read their files. What they create or change is copied to the
+   machine when the run ends, unless the machine's entry has changed too. Locks and pid files are not, because
+   they would stop the next run's clients. Nor are SQLite's journals, which would change their database.
 
 A file is too large above 1 MB, or after 16 MB of copies. Renaming a private file into a shared directory
 fails with EXDEV. A `load` script shares the client program's directories, or else uses the machine's.
@@ -33,11 +31,9 @@ import os
 import re
 import shutil
 import stat
-import tempfile
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 
 from splitbrain.harness.worlds import linux
@@ -50,6 +46,8 @@ PUBLISHED = ".splitbrain-run-"
 
 JVM_COUNTERS = "hsperfdata_"
 """The prefix of a directory that every JVM creates and lists."""
+
+_TRANSIENT = (".lock", ".lck", ".pid", "-wal", "-shm", "-journal")
 
 _COPY_BYTES_MAX = 1 << 20
 _COPIES_BYTES_MAX = 16 << 20
@@ -133,26 +131,6 @@ class TemporaryDirectories:
             directory.export()
 
 
-@dataclass(frozen=True)
-class Isolation:
-    """A `preexec_fn` that gives a program outside a cluster its own temporary directories, if it can."""
-
-    shared: frozenset[str]
-
-    def __call__(self) -> None:
-        with suppress(OSError):
-            try:
-                linux.unshare(linux.CLONE_NEWNS)
-            except PermissionError:
-                uid, gid = os.geteuid(), os.getegid()
-                linux.unshare(linux.CLONE_NEWUSER | linux.CLONE_NEWNS)
-                Path("/proc/self/setgroups").write_text("deny")
-                Path("/proc/self/uid_map").write_text(f"{uid} {uid} 1")
-                Path("/proc/self/gid_map").write_text(f"{gid} {gid} 1")
-            linux.mount("none", "/", None, linux.MS_REC | linux.MS_PRIVATE)
-            TemporaryDirectories([*self.shared], {}).mount_remaining(is_for_clients=True)
-
-
 class _PrivateDirectory:
     def __init__(
         self, path: str, *, is_common: bool = False, is_for_clients: bool = False, source: str | None = None
@@ -204,16 +182,14 @@ class _PrivateDirectory:
                         self._imported[target] = _identify(target)
 
     def export(self) -> None:
-        """Copy the clients' new and changed entries to the machine. A rename never follows a link."""
+        """Copy the clients' new and changed entries to the machine."""
         for name in os.listdir(self._path) if self._is_for_clients else ():
             own, original = f"{self._path}/{name}", f"{self._machine}/{name}"
-            with suppress(OSError):
-                if self._imported.get(own) == _identify(own) or not _is_worth_keeping(own):
-                    continue
-                with tempfile.TemporaryDirectory(prefix=PUBLISHED, dir=self._machine) as staging:
-                    _copy_tree(own, f"{staging}/{name}")
-                    if self._seen.get(name) == _get_version(original):
-                        os.rename(f"{staging}/{name}", original)
+            copy = shutil.copy2 if os.path.isfile(own) else partial(shutil.copytree, symlinks=True)
+            with suppress(OSError):  # copytree reports a socket when it has copied the rest
+                is_new = self._imported.get(own) != _identify(own) and is_worth_keeping(own)
+                if is_new and self._seen.get(name) == _get_version(original) and not os.path.islink(original):
+                    copy(own, original)
 
     def _is_linked(self, entry: os.DirEntry[str], target: str) -> bool:
         """Return whether an earlier process has named the entry. That process may still use the link."""
@@ -247,34 +223,19 @@ class _PrivateDirectory:
         elif not is_named and self._may_copy(entry):
             shutil.copy2(entry, target)
             self._copied_bytes[target] = entry.stat().st_size
-        elif is_named or self._is_for_clients:
+        elif is_named or entry.is_file():
             os.symlink(entry.path, target)
-        elif entry.is_file():
-            _mount_read_only(entry.path, target)
-            self._mounts.add(target)
 
     def _may_copy(self, entry: os.DirEntry[str]) -> bool:
         room = min(_COPY_BYTES_MAX, _COPIES_BYTES_MAX - sum(self._copied_bytes.values()))
         return entry.is_file() and entry.stat().st_size <= room and os.access(entry, os.R_OK)
 
 
-def _is_worth_keeping(path: str) -> bool:
+def is_worth_keeping(path: str) -> bool:
     name = os.path.basename(path)
-    if name.startswith(JVM_COUNTERS) or name.endswith((".lock", ".lck", ".pid")) or os.path.islink(path):
+    if name.startswith(JVM_COUNTERS) or name.endswith(_TRANSIENT) or os.path.islink(path):
         return False
-    return (os.path.isfile(path) or os.path.isdir(path)) and not os.path.ismount(path)
-
-
-def _copy_tree(source: str, target: str) -> None:
-    if os.path.isfile(source):
-        shutil.copy2(source, target)
-        return
-    os.mkdir(target, stat.S_IMODE(os.stat(source).st_mode))
-    for name in os.listdir(source):
-        if os.path.islink(f"{source}/{name}"):  # the next run would find a virtual environment without Python
-            os.symlink(os.readlink(f"{source}/{name}"), f"{target}/{name}")
-        elif _is_worth_keeping(f"{source}/{name}"):
-            _copy_tree(f"{source}/{name}", f"{target}/{name}")
+    return os.path.isfile(path) or (os.path.isdir(path) and not os.path.ismount(path))
 
 
 def _get_version(path: str) -> tuple[int, ...] | None:
@@ -292,11 +253,3 @@ def _identify(path: str) -> tuple[int, int, int]:
     found = os.lstat(path)
     is_copy = stat.S_ISREG(found.st_mode) and found.st_dev == os.lstat(os.path.dirname(path)).st_dev
     return found.st_dev, found.st_ino, found.st_mtime_ns if is_copy else 0
-
-
-def _mount_read_only(file: str, target: str) -> None:
-    os.mknod(target)
-    linux.mount(file, target, None, linux.MS_BIND)
-    # A user namespace may not clear these flags. statvfs(3) and mount(2) give them the same values.
-    locked = os.statvfs(target).f_flag & (os.ST_NOSUID | os.ST_NODEV | os.ST_NOEXEC)
-    linux.mount("none", target, None, linux.MS_REMOUNT | linux.MS_BIND | linux.MS_RDONLY | locked)

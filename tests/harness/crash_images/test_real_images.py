@@ -37,6 +37,7 @@ def run_server(directory, mode, nemesis, more="", workload="register"):
     shutil.copy(HERE / "server.py", directory)
     (directory / "server.toml").write_text(more + (HERE / "server.toml").read_text())
     options = ["--system=server.toml", f"--workload={workload}", "--time-limit=3", f"--setting=MODE={mode}"]
+    options += [f"--share={directory}"] * (mode == "ahead")  # its count must outlast the cluster
     return run(directory, *options, f"--nemesis={nemesis}")
 
 

@@ -17,14 +17,13 @@ from tests.support.releases import RELEASES
 pytestmark = pytest.mark.usefixtures("real_processes")
 
 SERVER = """
-import json, os, socket, sqlite3, sys, time
+import json, os, sqlite3, sys, time
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
-mode, here = sys.argv[1], Path(__file__).parent
+mode = sys.argv[1]
 scratch = Path("/tmp/NAME")
-with open(here / f"starts-{socket.gethostname()}", "a") as starts:
-    starts.write(".")
+print("starting", flush=True)
 Path("/tmp/NAME.pid").write_text(f"{os.getpid()}\\n")
 place = "/tmp/NAME.db" if mode in ("replicas", "fails-after-a-kill") else ":memory:"
 db = sqlite3.connect(place, isolation_level=None)
@@ -181,7 +180,7 @@ def project(tmp_path):
 
 
 def count_starts(project):
-    return len((project / "starts-n1").read_text())
+    return sum(log.read_text().count("starting") for log in project.glob("store/*/2*/**/n1/log"))
 
 
 def test_replicas_that_need_one_file_fail_with_a_hint_that_helps(project):

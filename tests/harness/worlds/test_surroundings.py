@@ -89,7 +89,7 @@ def test_a_socket_in_data_works_in_a_deep_checkout_and_the_load_reaches_it(tmp_p
     assert (
         f"{DATA} {home}/data {home}" in (home / "log").read_text()
     )  # npx and uv search the parents of the last
-    assert outside.exists()  # a load script keeps the machine's /tmp
+    assert outside.exists()  # a load script's files are kept
 
 
 @pytest.mark.parametrize(
@@ -132,7 +132,7 @@ def test_both_paths_of_a_home_lead_to_the_same_files(tmp_path, needed, share, ho
 @pytest.mark.parametrize(
     "way", ["private", *(pytest.param(one, marks=pytest.mark.nightly) for one in ("share", "argument"))]
 )
-def test_a_client_programs_file_is_private_until_the_run_ends_unless_the_run_names_it(tmp_path, outside, way):
+def test_a_client_programs_file_is_private_until_the_run_ends_unless_it_is_shared(tmp_path, outside, way):
     (program := Path(f"{outside}.py")).write_text(CLIENT)
     (tmp_path / "path.json").write_text(json.dumps(str(outside)))
     client = f"{sys.executable} {program} {outside if way == 'argument' else ''}"
@@ -142,9 +142,9 @@ def test_a_client_programs_file_is_private_until_the_run_ends_unless_the_run_nam
     done = run_test(tmp_path, "--system=s.toml", "--time-limit=1", *["--share=/tmp"] * (way == "share"))
     stored = get_only_run(done)
     assert stored["outcome"] == "valid", done["text"]
-    assert outside.read_text() == "started\n" * (1 if way == "private" else 2)
+    assert outside.read_text() == "started\n" * (2 if way == "share" else 1)
     log = (tmp_path / stored["path"] / "nodes/clients.log").read_text()
-    assert ("the file has 1" in log) == (way == "private")  # else the check of its greeting has written too
+    assert ("the file has 1" in log) == (way != "share")  # else the check of its greeting has written too
 
 
 @pytest.mark.parametrize("share", [None, "nodes:/tmp"])

@@ -94,23 +94,21 @@ def test_the_machines_files_are_readable_and_stay_unchanged(open_nodes, name):
     nodes = open_nodes()
     assert nodes.sh("n1", f"{link}; wc -c <{large}") == f"ran\n{3 << 20}\n"
     assert nodes.sh("n1", f"echo new >{small}; cat {small}; rm {small} {link}") == "new\n"
-    assert nodes.sh("n1", f"echo new >{large}") is None
+    assert nodes.sh("n1", f"echo new >{large}; cat {large}") == "new\n"
     assert nodes.sh("n1", f"test ! -e {small}") == "" and nodes.sh("n2", str(link)) == "ran\n"
     assert "echo ran" in link.read_text() and large.stat().st_size == 3 << 20
 
 
-def test_existing_directories_stay_shared(open_nodes, tmp_path):
+def test_nodes_share_a_copy_of_an_existing_directory(open_nodes, tmp_path):
     nodes = open_nodes()
     nodes.sh("n1", f"echo one >{tmp_path}/file")
-    assert nodes.sh("n2", f"cat {tmp_path}/file") == (tmp_path / "file").read_text() == "one\n"
+    assert nodes.sh("n2", f"cat {tmp_path}/file") == "one\n" and not (tmp_path / "file").exists()
 
 
-def test_a_later_process_sees_what_the_machine_has_created_or_replaced(open_nodes, name):
+def test_a_later_process_sees_what_the_machine_has_created(open_nodes, name):
     directory, file, own = (Path(f"/tmp/{name}-{kind}") for kind in ("directory", "file", "own"))
-    directory.mkdir()
     nodes = open_nodes()
-    nodes.sh("n1", f"echo node >{own}")
-    directory.rmdir()
+    assert nodes.sh("n1", f"echo node >{own}; test ! -e {directory}") == ""
     directory.mkdir()
     for path in (directory / "file", file, own):
         path.write_text("machine\n")
@@ -134,10 +132,10 @@ def test_a_named_file_stays_shared_after_it_changes(open_nodes, name):
     nodes = open_nodes()
     nodes.run("n1", "sh", "-c", f"echo one >>{file}")
     nodes.sh("n1", f"echo two >>{file}")
-    assert file.read_text() == "one\ntwo\n"
+    assert nodes.run("n2", "cat", str(file)) == "one\ntwo\n" and file.read_text() == ""
 
 
-def test_a_socket_of_the_machine_is_reachable_only_if_it_is_named(open_nodes, name):
+def test_a_socket_of_the_machine_is_reachable_only_if_it_is_shared(open_nodes, name):
     path = f"/tmp/{name}.sock"
     call = f"{sys.executable} -c 'import socket; socket.socket(socket.AF_UNIX).%s(\"{path}\")'"
     with socket.socket(socket.AF_UNIX) as server:
@@ -145,18 +143,19 @@ def test_a_socket_of_the_machine_is_reachable_only_if_it_is_named(open_nodes, na
         server.listen()
         nodes, sharing = open_nodes(), open_nodes(share=path)
         assert nodes.sh("n1", call % "connect") is None and nodes.sh("n1", call % "bind") == ""
-        assert nodes.run("n2", "sh", "-c", call % "connect") == sharing.sh("n1", call % "connect") == ""
+        assert nodes.run("n2", "sh", "-c", call % "connect") is None
+        assert sharing.sh("n1", call % "connect") == ""
         assert sharing.sh("n2", f"rm {path}; {call % 'bind'}") == ""
         with socket.socket(socket.AF_UNIX) as client:
             client.connect(path)
 
 
-def test_an_existing_file_that_a_command_names_is_shared(open_nodes, name):
+def test_an_existing_file_that_a_command_names_is_shared_among_the_nodes(open_nodes, name):
     (file := Path(f"/tmp/{name}")).touch()
     nodes = open_nodes()
     for node in ("n1", "n2"):
         nodes.run(node, "sh", "-c", f"echo {node} >>{file}")
-    assert file.read_text() == "n1\nn2\n"
+    assert nodes.sh("n1", f"cat {file}") == "n1\nn2\n" and file.read_text() == ""
 
 
 def test_a_new_path_in_a_nodes_command_is_reported_once(open_nodes, name, tmp_path):
@@ -183,7 +182,7 @@ def test_a_common_directory_neither_exposes_nor_changes_the_machines(open_nodes,
     nodes, others = open_nodes(share=f"{scope}:/tmp"), open_nodes()
     later.mkdir()
     (later / "file").write_text("later\n")
-    script = f"echo one >{new}~; mv {new}~ {new}; echo node >{old}; touch /dev/shm/{name} {tmp_path}/kept"
+    script = f"echo one >{new}~; mv {new}~ {new}; echo node >{old}; touch /dev/shm/{name} {tmp_path}/new"
     assert nodes.sh("n1", script) == ""
     script = f"test ! -e {sock}; test ! -e /dev/shm/{name}; cat {new} {old} {later}/file"
     assert nodes.sh("n2", script) == "one\nnode\nlater\n"
@@ -192,7 +191,7 @@ def test_a_common_directory_neither_exposes_nor_changes_the_machines(open_nodes,
     hidden = new.resolve().parents[1]
     nodes.close()
     assert not os.path.lexists(new) and (scope == "nodes" or not hidden.exists())
-    assert old.read_text() == "machine\n" and (later / "file").exists() and (tmp_path / "kept").exists()
+    assert old.read_text() == "machine\n" and (later / "file").exists() and not (tmp_path / "new").exists()
 
 
 KILLED = """
@@ -307,7 +306,7 @@ def test_paths_are_found_in_options_scripts_and_urls():
     ("argument", "setting", "is_shared"),
     [("--db=PATH", "", True), ("{DB}", "PATH", True), ("'touch PATH'", "", False)],
 )
-def test_a_new_path_that_a_system_file_names_stays_shared(tmp_path, name, argument, setting, is_shared):
+def test_the_nodes_share_a_new_path_that_a_system_file_names(tmp_path, name, argument, setting, is_shared):
     path = f"/tmp/{name}"
     (tmp_path / "node.sh").write_text(f"mkdir {path}; exit 1")
     (tmp_path / "s.toml").write_text(
@@ -321,7 +320,7 @@ def test_a_new_path_that_a_system_file_names_stays_shared(tmp_path, name, argume
         """
     )
     done = run_test(tmp_path, "--system=s.toml", *[f"--setting=DB={path}"] * bool(setting))
-    assert os.path.isdir(path) == is_shared, done["text"]
+    assert not os.path.lexists(path), done["text"]
     assert ("share all of /tmp" if is_shared else f"{path} is private to each node") in done["text"]
 
 

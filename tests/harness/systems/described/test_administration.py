@@ -35,7 +35,8 @@ def play(real_processes, tmp_path):
         async def main():
             system = create_system_from_file(str(tmp_path / "s.toml"))
             (tmp_path / "nodes").mkdir()
-            cluster = await Netns().open(OPTIONS.nodes, tmp_path / "nodes")
+            (world := Netns()).options["share"] = str(tmp_path)  # the tests read the list of members
+            cluster = await world.open(OPTIONS.nodes, tmp_path / "nodes")
             try:
                 for step in (system.install, system.start):
                     await asyncio.gather(*(step(cluster, OPTIONS, node) for node in OPTIONS.nodes))
