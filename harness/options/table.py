@@ -230,9 +230,9 @@ class RunOptions:
     )
     share: str | None = _declare(
         "let the run use these of your paths, volumes, devices, networks or labels (comma-separated), and "
-        "write to them (default: a Compose project gets private copies and empty volumes, and each netns "
-        "node its own /tmp; nodes:/tmp gives a run's nodes one together, and run:/tmp shows it to adapters "
-        "and tests too)",
+        "write to them (default: a Compose project gets private copies and empty volumes, netns nodes a copy "
+        "of your files, and each its own /tmp; nodes:/tmp gives a run's nodes one together, and run:/tmp "
+        "shows it to adapters and tests too)",
         metavar="NAMES",
         world=REAL_WORLD,
     )

@@ -62,7 +62,7 @@ NIGHT_FILES = (*_NIGHT_RECORDS, "lock")
 
 _WORLD_FILES = (
     *("clients.log", "compose.log", "docker.log", "netns.log", "ssh.log"),
-    *("hosts", "hosts-*", "isolation.txt", "options.json"),
+    *("hosts", "hosts-*", "isolation.txt", "options.json", "client-files"),
 )
 """The files in a run's `nodes`, besides the nodes' directories. A node may write any name in its own."""
 
