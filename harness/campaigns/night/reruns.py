@@ -180,10 +180,10 @@ class Confirmation:
 
     def _measure_time_limit(self) -> float:
         """Return the trial's time limit. If that was only a bound, return how long the trial has taken."""
-        seconds = self._entry.trial_runs[0].seconds
-        if seconds and has_turns(self._entry.nemesis) and not self.runs.is_simulated:
-            return min(self._record.time_limit, math.ceil(seconds * self._record.speed))
-        return self._record.time_limit
+        if not has_turns(self._entry.nemesis):
+            return self._record.time_limit
+        results = store.read_results(self._root / str(self._entry.trial_runs[0].folder))
+        return min(self._record.time_limit, math.ceil(results.seconds))
 
     def _list_missed(self, script: scenario.Scenario | None, run: RunRecord) -> frozenset[str]:
         if script and run.outcome == "unknown":

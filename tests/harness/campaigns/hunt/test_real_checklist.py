@@ -39,6 +39,8 @@ def test_reruns_wait_for_the_untried_cells_but_a_control_does_not(tmp_path, monk
         for run in (leader.runs[1], follower.runs[0], leader.runs[2])
     )
     assert control < next_cell < rerun
+    failed, unfaulted = (tmp_path / "store" / run.folder for run in leader.runs[:2])
+    assert store.read_test_record(unfaulted).time_limit < store.read_results(failed).seconds + 1
 
 
 def test_a_resumed_hunt_has_the_reruns_that_it_had_deferred(tmp_path, monkeypatch):
