@@ -32,7 +32,7 @@ from splitbrain.harness.run.planned_exits import compare_exits
 from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.run.progress import PhaseRecorder
 from splitbrain.harness.run.recorder import UnwritableHistory
-from splitbrain.harness.run.share_hint import find_share_hint
+from splitbrain.harness.run.share_hint import find_egress_hint, find_share_hint
 from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.store.chosen_load import adopt_chosen_load
 from splitbrain.harness.test import OnlineChecker, Test
@@ -144,16 +144,17 @@ def run_and_check(run: Run, directory: Path | None, supervisor: Supervisor | Non
             stops = [one for one in seen if one.kind == "interrupted"]
             problems = [*compare_exits(problems, seen, seconds), *stops]
             checked = check()
-        checked.results.hint = _find_hint(checked)
+        checked.results.hint = _find_hint(checked, file.parent)
     return checked
 
 
-def _find_hint(checked: CheckedRun) -> str:
+def _find_hint(checked: CheckedRun, directory: Path) -> str:
     run = checked.run
     if run.test.resumption is not None:  # its history began in another run
         return ""
     checkers = partial(build_in_process_checkers, run.test)
-    return find_share_hint(run.record, run.world, checked.history, checked.results, checkers)
+    hint = find_egress_hint(run.world, directory / "nodes", checked.history, checked.results)
+    return hint or find_share_hint(run.record, run.world, checked.history, checked.results, checkers)
 
 
 def _add_control(checked: CheckedRun, file: Path, seconds: int) -> list[Problem]:

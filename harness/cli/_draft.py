@@ -6,7 +6,6 @@ import json
 import os
 import shlex
 from collections.abc import Sequence
-from dataclasses import replace
 from pathlib import Path
 from string import Template
 
@@ -41,7 +40,7 @@ def draft_system_file(project: Project, directory: Path, named: str | None = Non
 
 def describe_draft(project: Project) -> list[str]:
     """Return a line for each choice that `draft_system_file` makes, and for what would stop its run."""
-    choices, closed = Choices(project), replace(project, is_closed=True)
+    choices = Choices(project)
     port = choices.port or f"{_DEFAULT_PORT} (a guess: the Compose file names none)"
     lines = [
         f"requests:  {', '.join(choices.requested)}, port {port}",
@@ -50,10 +49,10 @@ def describe_draft(project: Project) -> list[str]:
         *([f"not yours: {', '.join(choices.third_party)} (third_party)"] if choices.third_party else ()),
         f"check:     {f'a query in {choices.database}' if choices.database else 'a request'}",
         "egress:    denied",
-        *(f"           {one}" for one in closed.list_warnings()),
+        *(f"           {one}" for one in project.list_warnings()),
     ]
     try:
-        closed.isolate()
+        project.isolate()
     except SetupError as error:
         lines.append(f"refused:   {error}")
     return lines

@@ -237,8 +237,8 @@ class RunOptions:
         world=REAL_WORLD,
     )
     egress: str | None = _declare(
-        "whether the services of --compose or --manifests may connect to hosts outside the run (default: "
-        "allow; netns nodes never can)",
+        "whether the containers and pods that a run starts may connect to hosts outside it (default: "
+        "deny; netns nodes never can)",
         choices=("allow", "deny"),
         world=REAL_WORLD,
     )

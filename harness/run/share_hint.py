@@ -1,4 +1,4 @@
-"""Suggests `--share` for a failed run whose system may need a private path, or was refused a write.
+"""Suggests `--share` or `--egress` for a failed run whose system may need something outside its nodes.
 
 Each node of the `netns` world has its own /tmp. Replicas that share a SQLite file there, or a client that
 uses a node's Unix socket, fail for that reason alone.
@@ -6,7 +6,7 @@ uses a node's Unix socket, fail for that reason alone.
 Rules
 -----
 1. The hint never changes the outcome, because a broken system can leave the same files.
-2. A failure that began after the first fault gets no hint: a need for a path shows from the start.
+2. A failure that began after the first fault gets no `--share`: a need for a path shows from the start.
 3. The hint names a whole directory, because a program may create, replace or rename its entries.
 """
 
@@ -26,7 +26,13 @@ from splitbrain.harness.run.checking import CHECK_TIMEOUT, run_checker_with_time
 from splitbrain.harness.store import KEPT, Results, TestRecord
 from splitbrain.harness.test import Checker
 from splitbrain.harness.worlds import World
-from splitbrain.harness.worlds.world import AMONG_NODES, WITHIN_RUN, PrivateEntry, WorldWithPrivateDirectories
+from splitbrain.harness.worlds.world import (
+    AMONG_NODES,
+    WITHIN_RUN,
+    PrivateEntry,
+    WorldWithClosedNetwork,
+    WorldWithPrivateDirectories,
+)
 
 _UNREACHABLE = frozenset({"setup", "no-success", "harness", "client"})
 """The kinds of problem that a client or a node has if it cannot find a socket or a file."""
@@ -51,6 +57,16 @@ def find_share_hint(
     if not (entries := _get_entries(record, world)):
         return ""
     return explain_failures(record, entries, _list_early_failures(history, results, build_checkers))
+
+
+def find_egress_hint(world: World, directory: Path, history: History, results: Results) -> str:
+    """Return the hint for a run whose nodes have their files in `directory`, or ""."""
+    is_cut_short = any(one.kind in ("interrupted", "store") for one in results.problems)
+    if results.outcome in KEPT or is_cut_short or not isinstance(world, WorldWithClosedNetwork):
+        return ""
+    is_early = bool(_list_early_failures(history, results, tuple))
+    attempt = world.find_blocked_connection(directory, has_failed_early=is_early)
+    return attempt and f"{attempt}. If it needs a host outside the run, use --egress=allow"
 
 
 def explain_missing_path(record: TestRecord, world: World, path: str) -> str:

@@ -54,9 +54,9 @@ def describe_outside_hosts(
             if not is_inside(host):
                 named_by.setdefault(host, []).append(name)
     effect = (
-        "egress is denied, so it cannot be reached"
+        "egress is denied, so it cannot be reached without --egress=allow"
         if is_closed
-        else "the run may change its data, unless you set --egress=deny"
+        else "egress is allowed, so the run may change its data"
     )
     return [
         f"{service} names the outside host {host} in {', '.join(names)}: {effect}"

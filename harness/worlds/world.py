@@ -132,6 +132,18 @@ class WorldWithWarnings(Protocol):
 
 
 @runtime_checkable
+class WorldWithClosedNetwork(Protocol):
+    """A world whose nodes reach only each other, unless its option `egress` is "allow"."""
+
+    def find_blocked_connection(self, directory: Path, *, has_failed_early: bool) -> str:
+        """Describe an attempt of the last cluster, whose files are in `directory`, to reach outside.
+
+        Return "" if none is known. `has_failed_early` says that no fault can explain the run's failure.
+        """
+        ...
+
+
+@runtime_checkable
 class WorldWithNamedPaths(Protocol):
     """A world that shares the paths which a run names. The harness sets them before it opens a cluster."""
 

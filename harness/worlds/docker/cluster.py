@@ -21,6 +21,7 @@ from splitbrain.harness.worlds.capabilities import REQUEST_FAULTS
 from splitbrain.harness.worlds.disk import fuse
 from splitbrain.harness.worlds.docker import images, labels, leftovers
 from splitbrain.harness.worlds.docker.adopted import AdoptedCluster
+from splitbrain.harness.worlds.docker.blocked_connections import find_blocked_connection
 from splitbrain.harness.worlds.docker.compose import ComposeCluster
 from splitbrain.harness.worlds.docker.compose_file import Project, find_compose_command, read_project
 from splitbrain.harness.worlds.docker.engine import BRIDGE_NAME, HUB, RUN, Engine, format_bridge_name
@@ -77,7 +78,8 @@ class Docker:
 
     Implements `World`, `ConfigurableWorld`, `WorldWithLazyFaultSetup`, `PackageInstallingWorld`,
     `WorldWithHostSpecificCapabilities`, `WorldWithExistingNodes`, `WorldWithSystemOptions`,
-    `WorldWithPrivateCopies`, `WorldWithWarnings`, `TrafficShapingWorld` and `CleanableWorld`.
+    `WorldWithPrivateCopies`, `WorldWithWarnings`, `WorldWithClosedNetwork`, `TrafficShapingWorld` and
+    `CleanableWorld`.
     """
 
     name = "docker"
@@ -99,6 +101,13 @@ class Docker:
     @property
     def adopts(self) -> bool:
         return self.options["containers"] is not None or self.options["compose"] is not None
+
+    @property
+    def denies_egress(self) -> bool:
+        return self.options["containers"] is None and self.options.get("egress") != "allow"
+
+    def find_blocked_connection(self, directory: Path, *, has_failed_early: bool) -> str:
+        return find_blocked_connection(directory, has_failed_early) if self.denies_egress else ""
 
     def find_setup_problem(self) -> str | None:
         if problem := remedies.explain_missing_linux("the docker world"):
@@ -151,8 +160,6 @@ class Docker:
                 "--egress=deny: the networks of --containers are yours, and a run does not change them; use "
                 "--compose, or --egress=allow"
             )
-        if self.options.get("egress") == "allow" and not self.adopts:
-            raise SetupError("--egress=allow: without --compose, the nodes' network is always internal")
         self._parse_endpoints()
 
     def _parse_endpoints(self) -> Endpoints:
@@ -306,7 +313,7 @@ class Docker:
                 disks = bool(self.needed & DISK_CAPABILITIES)
                 cluster = DockerCluster(engine, own, run_name, nodes, directory, image, disks=disks)
                 cluster.has_default_image = named is None
-                cluster.denies_egress = self.options.get("egress") == "deny"
+                cluster.denies_egress = self.denies_egress
                 cluster.capabilities |= self.needed & SYSCALL_CAPABILITIES
         except BaseException:
             engine.close()
@@ -354,8 +361,7 @@ class DockerCluster(ContainerCluster):
         self._image = image
         self.has_default_image = image is own
         """Whether the image is this project's own, with or without a system's packages."""
-        self.denies_egress = False
-        """Whether the nodes are also kept from the engine's host. Their network is internal in any case."""
+        self.denies_egress = True
         self._network = self._make_resource_name("network")
         self._addresses = ""
         """The common prefix of all addresses, such as "198.18.7."."""
@@ -399,7 +405,7 @@ class DockerCluster(ContainerCluster):
                     self._engine.api.create_network(
                         self._network,
                         driver="bridge",
-                        internal=True,
+                        internal=self.denies_egress,
                         labels={RUN: self.run_name},
                         ipam=IPAMConfig(pool_configs=[pool]),
                         options={BRIDGE_NAME: format_bridge_name(self.run_name)},

@@ -285,7 +285,7 @@ def read_project(
         raise SetupError(f"{file}: it has no services; set COMPOSE_PROFILES if they all have profiles")
     named = {one.get("environment") for key in ("secrets", "configs") for one in model.get(key, {}).values()}
     secret_variables = {name: value for name, value in variables.items() if name in named}
-    return Project(file, model, _split_list(share), secret_variables, egress == "deny")
+    return Project(file, model, _split_list(share), secret_variables, egress != "allow")
 
 
 def _split_list(text: str | None) -> list[str]:

@@ -1,7 +1,7 @@
 """Finds the hosts outside a Compose project that it names, closes its networks, and checks its subnets.
 
-A fixed subnet must not overlap one of the user's networks. `--egress=deny` is refused if the project shares a
-route to the outside. Older engines may still resolve outside names on a closed network.
+A fixed subnet must not overlap one of the user's networks. A project that shares a route to the outside
+needs `--egress=allow`. Older engines may still resolve outside names on a closed network.
 """
 
 from __future__ import annotations

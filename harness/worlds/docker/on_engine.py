@@ -101,7 +101,8 @@ class ContainerCluster(CallWatching):
         except InjectionError as error:
             raise SetupError(
                 f"egress cannot be denied on the Docker engine at {self._engine.url}: {error}. It needs "
-                "nftables: on the engine's host, sudo modprobe -a nf_tables nft_ct nft_reject_inet"
+                "nftables: on the engine's host, sudo modprobe -a nf_tables nft_ct nft_reject_inet. Or open "
+                "the run's network with --egress=allow"
             ) from error
 
     def _start_container(

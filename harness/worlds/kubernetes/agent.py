@@ -148,7 +148,7 @@ class _Agent:
             case "open gate":
                 os.close(os.open(GATE_FILE, os.O_CREAT | os.O_NOFOLLOW, 0o444))
             case "close network":
-                self._nft.run(egress.format_closure(request["addresses"]))
+                return egress.close_network(self._nft, request["addresses"])
             case "time":
                 return time.time()
             case "probe port":

@@ -15,8 +15,18 @@ from functools import cache
 from pathlib import Path
 
 from splitbrain.harness.worlds.kubernetes.cuts import get_family
+from splitbrain.harness.worlds.links.nft import Nftables, NftablesError
 
 _TABLE = "inet splitbrain_egress"
+
+
+def close_network(nft: Nftables, addresses: Sequence[str]) -> list[str]:
+    """Apply `format_closure`, and return the IPv4 addresses blocked so far. Raises NftablesError."""
+    try:
+        nft.run(format_closure(addresses))
+        return re.findall(r"\d+(?:\.\d+){3}", nft.run(f"list set {_TABLE} blocked"))
+    except NftablesError as error:
+        raise NftablesError(f"egress cannot be denied here; use --egress=allow: {error}") from error
 
 
 def format_closure(addresses: Sequence[str]) -> str:
@@ -31,9 +41,11 @@ def format_closure(addresses: Sequence[str]) -> str:
     return "\n".join(
         [
             f"add table {_TABLE}",
+            f"add set {_TABLE} blocked {{ type ipv4_addr; flags dynamic; size 1024; }}",
             f"add chain {_TABLE} output {{ type filter hook output priority 0; }}",
             f"flush chain {_TABLE} output",
             *(f"add rule {_TABLE} output {match} accept" for match in allowed),
+            f"add rule {_TABLE} output meta l4proto {{ 6, 17 }} add @blocked {{ ip daddr }}",
             f"add rule {_TABLE} output meta l4proto 6 reject with tcp reset",
             f"add rule {_TABLE} output drop",
         ]

@@ -73,14 +73,15 @@ class JobPod:
         ):
             raise SetupError(f"the network of the Job {self.job} cannot be closed: {error}")
 
-    async def request(self, message: Mapping[str, Any]) -> None:
+    async def request(self, message: Mapping[str, Any]) -> Any:
         """Send a request to the agent, if there is one. Raises InjectionError."""
         try:
             if self._agent is not None:
-                await self._agent.request(message)
+                return await self._agent.request(message)
         except InjectionError:
             if not self._has_ended:
                 raise
+        return None
 
     async def close(self) -> None:
         for log in self.logs.values():
@@ -99,6 +100,7 @@ class JobPod:
             await self._close_network()
             await agent.request({"op": "open gate"})
             await wait_until(lambda: self._has_ended, math.inf)
+            await self._close_network()  # reads what was blocked
         finally:
             self._agent = None
             await agent.close()

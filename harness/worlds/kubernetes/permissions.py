@@ -1,6 +1,6 @@
 """Finds the permissions that a run needs, and asks the API server whether its user has them.
 
-Besides the manual's rules, a Job needs `get` for jobs, or the run does not wait for it. `--egress=deny` needs
+Besides the manual's rules, a Job needs `get` for jobs, or the run does not wait for it. Denied egress needs
 `get` for services. A Role needs the rights that it grants, or `escalate`. A RoleBinding needs `bind`, or else
 its role's rights, and `get` for a ClusterRole. A variable from a Secret or ConfigMap needs `get` for that
 object, because adapters take their login from the variables.

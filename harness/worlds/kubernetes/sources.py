@@ -8,13 +8,14 @@ import os
 import subprocess
 import sys
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import partial
 from http import HTTPStatus
 from typing import Any
 
 from splitbrain import ROOT
 from splitbrain.harness.waiting import wait_until
-from splitbrain.harness.worlds import SetupError
+from splitbrain.harness.worlds import InjectionError, SetupError
 from splitbrain.harness.worlds.kubernetes import helper, memory, permissions, pods
 from splitbrain.harness.worlds.kubernetes.api import Api, ApiError, call_in_background
 from splitbrain.harness.worlds.kubernetes.cluster import PodCluster
@@ -33,6 +34,7 @@ from splitbrain.harness.worlds.real.threads import run_on_thread
 _HOOK_SECONDS = 30.0
 """How long post-install hooks wait for ready pods. Some pods become ready only through such a hook."""
 _JOB_POLL_SECONDS = 0.5
+_LAST_REQUEST_SECONDS = 5.0
 _ENDLESS_JOB_SECONDS = helper.START_SECONDS - 10.0
 """After this wait, a Job that is no hook and still runs is taken for one that runs for ever."""
 _GET_JOBS = Permission("batch", "jobs", "get")
@@ -51,6 +53,10 @@ class ManifestCluster(PodCluster):
         self._objects: list[Any] = []
         self._jobs = Jobs(self._context, self._close_network)
         self._service_addresses: list[str] = []
+        self._own_addresses: set[str] = set()
+        """All that the run has ever had. A deleted pod's address is blocked too."""
+        self.blocked: dict[str, str] = {}
+        """A pod that has tried each outside address."""
 
     async def _acquire_pods(self, needed: frozenset[str]) -> None:
         await run_on_thread(self._create_namespace)
@@ -115,9 +121,22 @@ class ManifestCluster(PodCluster):
 
         async def send(member: Replica | JobPod) -> None:
             addresses = [*self._service_addresses, *(address for one in members for address in one.addresses)]
-            await member.request({"op": "close network", "addresses": addresses})
+            self._own_addresses.update(addresses)
+            blocked = await member.request({"op": "close network", "addresses": addresses})
+            name = member.name if isinstance(member, Replica) else f"the Job {member.job}"
+            self.blocked.update(dict.fromkeys(blocked or (), name))
+            for address in self._own_addresses.intersection(self.blocked):
+                del self.blocked[address]
 
         await asyncio.gather(*map(send, members))
+
+    async def close(self) -> None:
+        try:
+            if self._manifests.is_closed and not self._closed.is_set():
+                with suppress(InjectionError, TimeoutError):  # reads what was blocked, which is only a hint
+                    await asyncio.wait_for(self._close_network(), _LAST_REQUEST_SECONDS)
+        finally:
+            await super().close()
 
     def _create_namespace(self) -> None:
         api, self._objects = self._api, list(self._manifests.adapt_to_run(self._context.helper_image))

@@ -27,7 +27,8 @@ class Kubernetes:
     """The `kubernetes` world.
 
     Implements `World`, `ConfigurableWorld`, `WorldWithLazyFaultSetup`, `WorldWithExistingNodes`,
-    `WorldWithHostSpecificCapabilities`, `WorldWithPrivateCopies` and `WorldWithWarnings`.
+    `WorldWithHostSpecificCapabilities`, `WorldWithPrivateCopies`, `WorldWithWarnings` and
+    `WorldWithClosedNetwork`.
     """
 
     name = "kubernetes"
@@ -52,6 +53,7 @@ class Kubernetes:
         )
         self.tell: Callable[[str], None] = lambda line: None
         self.needed: frozenset[str] = frozenset()
+        self._blocked: Mapping[str, str] = {}
 
     def find_setup_problem(self) -> str | None:
         if problem := remedies.explain_missing_linux("the kubernetes world"):
@@ -82,6 +84,9 @@ class Kubernetes:
         given = self._check_options()
         return _read_manifests(given, "splitbrain").warnings if "manifests" in given else []
 
+    def find_blocked_connection(self, directory: Path, *, has_failed_early: bool) -> str:
+        return next((f"{pod} was kept from {address}" for address, pod in self._blocked.items()), "")
+
     def detect_extra_capabilities(self) -> frozenset[str]:
         return SIGNAL_CAPABILITIES.difference(self.explain_missing_capabilities())
 
@@ -111,6 +116,7 @@ class Kubernetes:
                     f"{manifests.source} now has the nodes {', '.join(found)}, not {', '.join(nodes)}"
                 )
             cluster = ManifestCluster(manifests, *arguments)
+            self._blocked = cluster.blocked
         else:
             cluster = AdoptedPodCluster(given["pods"], *arguments, shares_memory="share" in given)
         cluster.tell, cluster.endpoints = self.tell, self._parse_endpoints()
@@ -152,4 +158,4 @@ class Kubernetes:
 
 def _read_manifests(given: Mapping[str, str], namespace: str) -> Manifests:
     share = [*filter(None, map(str.strip, given.get("share", "").split(",")))]
-    return read_manifests(given["manifests"], namespace, share, is_closed=given.get("egress") == "deny")
+    return read_manifests(given["manifests"], namespace, share, is_closed=given.get("egress") != "allow")

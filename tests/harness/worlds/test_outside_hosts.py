@@ -77,5 +77,5 @@ def test_a_warning_names_the_host_and_its_variables():
     (opened,), (closed,) = (
         describe_outside_hosts("api", variables, {"db"}.__contains__, is_closed=one) for one in (False, True)
     )
-    assert opened.startswith("api names the outside host mq.example in A_URL, MQ_HOST: the run may change")
-    assert closed.endswith("cannot be reached")
+    assert opened.startswith("api names the outside host mq.example in A_URL, MQ_HOST: egress is allowed")
+    assert closed.endswith("cannot be reached without --egress=allow")

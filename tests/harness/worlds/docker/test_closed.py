@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from splitbrain.harness.worlds.docker import Docker
 from splitbrain.harness.worlds.docker.compose_file import find_compose_command
 from tests.harness.worlds.docker.runs import cuts, run_on_engine
 from tests.support import file_store
@@ -191,7 +192,7 @@ def test_the_nodes_of_an_image_do_not_inherit_its_labels(engine, web, other_imag
     script = """
 import json, subprocess
 
-@pytest.mark.splitbrain(image="image", system="s.toml", nodes=1, egress="deny")
+@pytest.mark.splitbrain(image="image", system="s.toml", nodes=1)
 def test_labels(cluster):
     node = subprocess.check_output(["docker", "ps", "--quiet", "--filter=name=-n1"], text=True).strip()
     config = json.loads(subprocess.check_output(["docker", "inspect", node]))[0]["Config"]
@@ -218,9 +219,9 @@ for name, address in (("the host", "198.51.100.1"), ("a far host", "203.0.113.1"
 
 
 @pytest.mark.parametrize(
-    ("egress", "reached"), [("allow", ["the host", "a far host", "its peer"]), ("deny", ["its peer"])]
+    ("egress", "reached"), [("allow", ["the host", "a far host", "its peer"]), (None, ["its peer"])]
 )
-def test_denied_egress_leaves_only_the_run_and_its_clients(engine, web, tmp_path, egress, reached):
+def test_by_default_a_service_reaches_only_the_run(engine, web, tmp_path, egress, reached):
     (tmp_path / "probe.py").write_text(PROBE)
     (tmp_path / "real.env").write_text("DATABASE_URL=postgres://app:hunter2@203.0.113.1:8080/app")
     check = ["CMD", PYTHON, "-c", "import socket; socket.create_connection(('127.0.0.1', 8080))"]
@@ -234,7 +235,7 @@ def test_denied_egress_leaves_only_the_run_and_its_clients(engine, web, tmp_path
     peer = {**web, "healthcheck": {"test": check, "interval": "200ms", "retries": 300}}
     networks = {"default": {"ipam": {"config": [{"subnet": "198.51.100.0/24"}]}}}
     write_project(tmp_path, {"web": node, "peer": peer}, networks=networks)
-    (tmp_path / "s.toml").write_text(f'egress = "{egress}"\n{SYSTEM}')
+    (tmp_path / "s.toml").write_text(f'egress = "{egress}"\n{SYSTEM}' if egress else SYSTEM)
     with (
         start_far_host(engine, tmp_path),
         start_on_engines_machine(engine, PYTHON, file_store.__file__, str(tmp_path)),
@@ -247,6 +248,38 @@ def test_denied_egress_leaves_only_the_run_and_its_clients(engine, web, tmp_path
     for text in (document["text"], Path(found["path"], "nodes/isolation.txt").read_text()):
         assert "web names the outside host 203.0.113.1 in DATABASE_URL" in text
         assert "hunter2" not in text
+
+
+@pytest.mark.parametrize(
+    ("failure", "is_blocked"),
+    [("import socket; socket.create_connection(('203.0.113.1', 8080), 3)", True), ("1 / 0", False)],
+)
+def test_a_failure_names_the_setting_if_a_service_has_tried_to_reach_outside(
+    engine, web, tmp_path, failure, is_blocked
+):
+    write_project(tmp_path, {"web": web, "worker": {**web, "command": [PYTHON, "-c", failure]}})
+    (tmp_path / "s.toml").write_text(SYSTEM.replace('["web"]', '["web", "worker"]'))
+    with start_far_host(engine, tmp_path):
+        document = run_test(tmp_path, *SHORT, prefix=engine.inside([]))
+    assert get_only_run(document)["outcome"] != "valid"
+    assert ("worker could not reach a host" in document["text"]) == is_blocked, document["text"]
+
+
+@pytest.mark.parametrize(
+    ("line", "is_early", "is_found"),
+    [
+        ("dial tcp: lookup api.pay.example on 127.0.0.11:53: server misbehaving", False, True),
+        ("dial tcp: lookup db on 127.0.0.11:53: server misbehaving", False, False),
+        ("java.net.UnknownHostException: db", False, False),
+        ("socket.gaierror: [Errno -3] Temporary failure in name resolution", True, True),
+        ("connect to 203.0.113.1: Connection refused", True, False),
+    ],
+)
+def test_the_name_of_a_killed_service_is_no_outside_host(tmp_path, line, is_early, is_found):
+    (tmp_path / "web").mkdir()
+    (tmp_path / "web/log").write_text(f"started\n{line}\n")
+    found = Docker().find_blocked_connection(tmp_path, has_failed_early=is_early)
+    assert found == "web could not reach a host (line 2 of its log)" * is_found
 
 
 @pytest.mark.nightly

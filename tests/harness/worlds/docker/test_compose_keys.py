@@ -159,17 +159,14 @@ def test_only_hosts_outside_the_project_are_named():
 )
 def test_a_way_out_conflicts_with_denied_egress(service, rest, share):
     with pytest.raises(SetupError, match="egress cannot be denied, because") as error:
-        read(service, rest, share=share, egress="deny").isolate()
+        read(service, rest, share=share).isolate()
     read(service, rest, share=share or str(error.value).rpartition("--share=")[2], egress="allow").isolate()
 
 
-@pytest.mark.parametrize(
-    "options", [{"containers": "a", "egress": "deny"}, {"image": "a", "egress": "allow"}]
-)
-def test_egress_is_refused_where_it_would_be_ignored(options):
+def test_egress_is_refused_where_it_would_be_ignored():
     world = Docker()
-    world.options.update(options)
-    with pytest.raises(SetupError, match=f"^--egress={options['egress']}: "):
+    world.options.update(containers="a", egress="deny")
+    with pytest.raises(SetupError, match=r"^--egress=deny: "):
         world.list_configured_hosts()
 
 

@@ -91,7 +91,7 @@ def test_the_query_runs_in_the_database_and_not_in_its_backup(other):
 
 def test_a_draft_closes_the_network_and_names_what_that_cuts_off(capsys):
     draft("web: {image: a, environment: [DATABASE_URL=postgres://u:hunter2@db.example/x]}")
-    assert '\negress = "deny"\n' in Path("splitbrain.toml").read_text()
+    assert '\n# egress = "allow"\n' in Path("splitbrain.toml").read_text()
     output = capsys.readouterr().out
     assert "web names the outside host db.example in DATABASE_URL: egress is denied" in output
     assert "hunter2" not in output

@@ -221,8 +221,8 @@ def test_an_unconfined_container_is_refused_before_any_change(tmp_path, context)
         asyncio.run(check())
 
 
-@pytest.mark.parametrize("egress", ["allow", "deny"])
-def test_only_denied_egress_keeps_pods_and_jobs_from_another_namespace(shop, tmp_path, egress):
+@pytest.mark.parametrize("egress", ["allow", None])
+def test_only_allowed_egress_lets_pods_and_jobs_reach_another_namespace(shop, tmp_path, egress):
     async def check():
         async with start(tmp_path, *objects, job, nodes=NODES, egress=egress) as cluster:
 
@@ -238,6 +238,7 @@ def test_only_denied_egress_keeps_pods_and_jobs_from_another_namespace(shop, tmp
             await probes.assert_only_links_work(ALL_LINKS)
             await cluster.cut(cut := {("n1", "n3")})
             await probes.assert_only_links_work(set(ALL_LINKS) - cut)
+        assert cluster.blocked.keys() == (set() if egress else {outside})
 
     shop.create(
         describe_workload("db", container=(probe := {"readinessProbe": {"tcpSocket": {"port": 7002}}}))

@@ -1,6 +1,7 @@
 """What the kubernetes world accepts, changes and refuses before it contacts a cluster."""
 
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -8,7 +9,9 @@ from splitbrain.harness import trust
 from splitbrain.harness.options import WrongOption, resolve, stored, validate
 from splitbrain.harness.options.parsing import parse_run_options
 from splitbrain.harness.worlds import SetupError
+from splitbrain.harness.worlds.kubernetes import egress
 from splitbrain.harness.worlds.kubernetes.manifests import read_manifests
+from splitbrain.harness.worlds.links.nft import NftablesError
 from tests.harness.worlds.kubernetes.objects import describe_service, describe_workload, write_manifests
 from tests.support.commands import SPLITBRAIN, run
 
@@ -144,3 +147,11 @@ def test_a_chart_is_rendered_again_only_after_a_change(tmp_path, monkeypatch):
     Path("chart/values.yaml").touch()
     read_manifests("chart")
     assert Path("calls").read_text() == "xx"
+
+
+def test_a_pod_that_cannot_close_its_network_names_the_setting():
+    def refuse(commands):
+        raise NftablesError("No such file or directory")
+
+    with pytest.raises(NftablesError, match="use --egress=allow: No such file"):
+        egress.close_network(SimpleNamespace(run=refuse), [])

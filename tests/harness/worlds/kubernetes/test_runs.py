@@ -6,7 +6,12 @@ import sys
 import pytest
 import yaml
 
-from tests.harness.worlds.kubernetes.objects import describe_service, describe_workload, write_manifests
+from tests.harness.worlds.kubernetes.objects import (
+    describe_job,
+    describe_service,
+    describe_workload,
+    write_manifests,
+)
 from tests.harness.worlds.kubernetes.private_cluster import CONTEXT, HERE, start_cluster
 from tests.support.commands import SPLITBRAIN, get_only_run, require_programs, run, run_test
 
@@ -180,3 +185,17 @@ def test_a_scripted_test_of_a_system_file_waits_for_the_default_back_off(
         monkeypatch.setenv("KUBECONFIG", str(config))
         monkeypatch.setenv("no_proxy", "127.0.0.1")
         assert_succeeds([sys.executable, "-m", "pytest", "-s", "test_store.py", CLUSTER], tmp_path)
+
+
+@pytest.mark.parametrize("is_blocked", [True, pytest.param(False, marks=pytest.mark.nightly)])
+def test_a_job_that_fails_to_reach_outside_names_the_setting(shop, tmp_path, is_blocked):
+    shop.kubectl("create", "service", "clusterip", "real", "--tcp=80")
+    outside = shop.kubectl("get", "service", "real", "--output=jsonpath={.spec.clusterIP}")
+    job = describe_job("migrate", f"nc -w 5 {outside} 80" if is_blocked else "false", hook="pre-install")
+    db = describe_workload("db", ["sleep", "600"], container={"image": "busybox:1.37"})
+    manifests = write_manifests(tmp_path, job, db)
+    document = run_test(tmp_path, CLUSTER, "--system=etcd", f"--manifests={manifests}", "--workload=register")
+    assert get_only_run(document)["outcome"] == "setup failed"
+    assert "the Job migrate has failed" in document["text"]
+    hint = f"the Job migrate was kept from {outside}. If it needs a host outside the run, use --egress=allow"
+    assert (hint in document["text"], "--egress" in document["text"]) == (is_blocked, is_blocked)
