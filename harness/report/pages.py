@@ -14,6 +14,7 @@ from splitbrain.harness.report import formatting
 from splitbrain.harness.report.markdown import CODE_SPAN
 from splitbrain.harness.store import paths
 from splitbrain.harness.store.anomalies import relabel_stale_compare_and_set
+from splitbrain.harness.terminal import make_lines_printable
 
 if TYPE_CHECKING:
     from jinja2 import Environment
@@ -83,6 +84,7 @@ def _get_template_environment(directory: Path) -> Environment:
     environment = Environment(
         loader=FileSystemLoader([directory, _HERE]),
         autoescape=True,
+        finalize=_escape_control_characters,
         undefined=StrictUndefined,
         trim_blocks=True,
         lstrip_blocks=True,
@@ -103,6 +105,12 @@ def _get_template_environment(directory: Path) -> Environment:
         "count": lambda number: f"{number:,}",
     }
     return environment
+
+
+def _escape_control_characters(value: object) -> object:
+    """Show a text's control characters as escapes. Markup, such as a script, stays as it is."""
+    is_text = isinstance(value, str) and not hasattr(value, "__html__")
+    return make_lines_printable(str(value).replace("\r\n", "\n")) if is_text else value
 
 
 def _compute_csp_hash(script: str) -> str:
