@@ -1,6 +1,7 @@
 """Finds the error that a container has logged when its closed network kept it from an outside host.
 
-An internal network has no route out, so no packet shows the attempt. The result is therefore only a hint.
+On newer engines, an internal network has no route out, so no packet shows the attempt.
+The result is therefore only a hint.
 """
 
 from __future__ import annotations

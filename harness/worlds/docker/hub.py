@@ -14,7 +14,7 @@
 The hub's greeting identifies its network namespace. Requests resemble those of the `netns` hub, and `boot`
 creates the rules for faults:
 
-    {"op": "close", "run": name}              refuse connections from the run's bridges to this host
+    {"op": "close", "run": name}              refuse connections that leave the run's bridges
     {"op": "boot", "run": name, "ports": [[[number, address], ...], for each node]}
                                   the index of the node's bridge port, and the node's MAC address
     {"op": "cut", "links": [[0, 1], ...]}     drop packets from node 0 to node 1, and heal other links
@@ -116,7 +116,7 @@ def serve(control: socket.socket, switch: UserspaceSwitch | None = None) -> None
         try:
             match request["op"]:
                 case "close":
-                    _refuse_connections_to_host(request["run"])
+                    _refuse_connections_out(request["run"])
                 case "boot":
                     ports = [
                         [BridgePort(socket.if_indextoname(number), address) for number, address in node]
@@ -159,13 +159,17 @@ def serve(control: socket.socket, switch: UserspaceSwitch | None = None) -> None
             sys.stderr.write(f"{error}\n")
 
 
-def _refuse_connections_to_host(run: str) -> None:
-    table = f"inet {_TABLE}{run}"
+def _refuse_connections_out(run: str) -> None:
+    """Give each attempt the same error at once. Some engines would drop its packets, and it would hang."""
+    table, bridges = f"inet {_TABLE}{run}", f'"{format_bridge_name(run)}*"'
+    refusal = "ct state new reject with icmpx type no-route"
     Nftables().run(
         f"""
         add table {table}
         add chain {table} input {{ type filter hook input priority 0; policy accept; }}
-        add rule {table} input iifname "{format_bridge_name(run)}*" ct state new reject
+        add rule {table} input iifname {bridges} {refusal}
+        add chain {table} forward {{ type filter hook forward priority -1; policy accept; }}
+        add rule {table} forward iifname {bridges} oifname != {bridges} {refusal}
         """
     )
 

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.worlds.docker import Docker
+from splitbrain.harness.worlds.docker.cluster import Docker
 from splitbrain.harness.worlds.docker.compose_file import find_compose_command
 from tests.harness.worlds.docker.runs import cuts, run_on_engine
 from tests.support import file_store

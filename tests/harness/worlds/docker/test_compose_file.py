@@ -244,7 +244,7 @@ def test_a_service_with_a_profile_runs_if_it_or_its_profile_is_named(monkeypatch
 
 def read_service(service, rest="", share=None):
     Path("x.yaml").write_text(f"services:\n  a:\n    image: a\n    {service}\n{rest}")
-    return read_project("x.yaml", {}, share=share)
+    return read_project("x.yaml", {}, share=share, egress="allow")
 
 
 @pytest.fixture

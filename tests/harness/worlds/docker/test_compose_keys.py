@@ -174,7 +174,7 @@ def test_a_fixed_address_on_an_external_network_is_explained():
     file = ("networks: {lan: {ipv4_address: 10.9.0.7}}", "networks: {lan: {external: true}}")
     with pytest.raises(SetupError, match="a has an `ipv4_address` on your network lan"):
         read(*file).isolate()
-    assert read(*file, share="lan").isolate().model["networks"]["lan"]["external"]
+    assert read(*file, share="lan", egress="allow").isolate().model["networks"]["lan"]["external"]
 
 
 def test_a_setting_that_only_makes_a_secret_changes_the_project():
