@@ -205,8 +205,8 @@ class StoreCleaner:
 
 def _list_evidence(snapshot: nights.StoreSnapshot) -> Iterator[str]:
     """Yield the runs of rule 3. A single run after a night, such as a replay, is a night of its own."""
-    planned = night.list_nights(snapshot.root)[:1]
-    for name in {one.name for one in (*snapshot.nights[-1:], *planned)}:
+    planned = {folder.name for folder in night.list_nights(snapshot.root)[:1]}
+    for name in planned | {one.name for one in snapshot.nights[-1:]}:
         view = build_night_view(snapshot, name)
         yield from (run.run for run in view.runs if run.outcome not in KEPT)
         yield from (remark.run for remark in view.remarks if remark.label == FINDING)

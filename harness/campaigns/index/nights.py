@@ -211,7 +211,8 @@ def _read_new_runs(
 def _assign_nights(finder: _NightFinder, new: Sequence[RunSummary], unjudged: Sequence[UncheckedRun]) -> None:
     """Give each new run its night. A run without a verdict may have begun that night, or prolonged it."""
     oldest = parse_timestamp(new[0].start_timestamp) - _NIGHT_MAX
-    for run in sorted([*new, *unjudged], key=lambda run: run.start_timestamp):
+    runs: list[RunSummary | UncheckedRun] = [*new, *unjudged]
+    for run in sorted(runs, key=lambda run: run.start_timestamp):
         if isinstance(run, RunSummary):
             run.night = finder.find_night(run.run, _estimate_end(run))
             continue

@@ -33,7 +33,8 @@ def test_the_hub_falls_back_to_netdev_and_removes_its_table(engine, run, tmp_pat
     async def scenario():
         cluster = await Docker().open(("n1", "n2"), tmp_path)
         try:
-            assert set(cuts(engine)) - before == {f"table netdev splitbrain_{cluster.run_name}"}
+            tables = {f"table {family} splitbrain_{cluster.run_name}" for family in ("netdev", "inet")}
+            assert set(cuts(engine)) - before == tables
         finally:
             await cluster.close()
 

@@ -56,6 +56,8 @@ def opened(kubernetes, tmp_path_factory):
         cluster = runner.run(world.open(NODES, directory))
         change = json.dumps({"spec": {"externalIPs": [MASQUERADING]}})
         kubectl(f"--namespace=splitbrain-{cluster.run_name}", "patch", "service/n2", f"--patch={change}")
+        cluster._service_addresses.append(MASQUERADING)  # manifests cannot have one, so it counts as outside
+        runner.run(cluster._close_network())
         yield runner, cluster
         runner.run(cluster.close())
 
