@@ -133,7 +133,7 @@ _RANDOM_WORD = r"(?<![a-z\d+])(?<!sha256:)(?=(?:[a-z+]*+\d){3})(?=\d*+[a-z])([a-
 """A long word of letters and digits is a key more often than not, unless it is an image's digest."""
 _COMMIT = re.compile(r"(?<![A-Za-z\d+])[a-f\d]{40}(?![A-Za-z\d+])")
 _FILE_PATH = re.compile(r"""(?<![^\s='"])(?:~|\.{1,2}|[a-z_-]+)?/[\w.-]+/[\w./-]+(?![^\s'"])""")
-_INHERITED_PATH = re.compile(r"(?<![^\s=:])(?:~|\.{0,2})/[A-Za-z.][a-z_.-]*/[^\s:]*")
+_INHERITED_PATH = re.compile(r"(?<![^\s=:])(?:~|\.{0,2})/[A-Za-z.][a-z_.-]*\d*/[^\s:]*")
 _CHANGE_OF_CLASS = re.compile(r"[A-Za-z](?=\d)|\d(?=[A-Za-z])|[a-z](?=[A-Z](?![a-z]{2}))")
 """A change between digits, small letters and capitals. A random word has many, and a name has few."""
 _RANDOM_LENGTH_MIN, _CHANGES_MIN = 12, 4
@@ -258,7 +258,9 @@ def list_inherited_secrets(environment: Mapping[str, str]) -> list[str]:
     """Return the secrets of a shell's environment. Commits and paths stay, because they name the build."""
     named = [value for name, value in environment.items() if re.search(rf"{_WORD}$", name, re.IGNORECASE)]
     in_urls = [one for value in environment.values() for one in re.findall(_URL_PASSWORD, value)]
-    random = [one for value in environment.values() for one in _list_random_parts(value)]
+    # The name of a test may have a parameter that looks random.
+    values = (value for name, value in environment.items() if name != "PYTEST_CURRENT_TEST")
+    random = [one for value in values for one in _list_random_parts(value)]
     return [one for one in (*named, *in_urls, *random) if len(one) >= _DISTINCT_LENGTH_MIN]
 
 

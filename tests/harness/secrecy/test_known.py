@@ -157,3 +157,29 @@ def test_a_value_that_is_also_a_checkers_word_leaves_the_data_readable():
 def test_the_key_of_an_adapters_data_is_no_secret():
     code = 'SET_KEY = "members"\nSTRIPE_KEY = "tangerine"\nDATA_KEY = "Zq4711x"\n'
     assert context.list_quoted_secrets(code) == ["tangerine", "Zq4711x"]
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "shown"),
+    [
+        ("APP_DSN", "https://5a02c1d9e4b74f60a8d3b2c1@errors.test/42", "https://(hidden)@errors.test/42"),
+        ("APP_TENANT", "7c03e1d2-9b4a-4f6e-8a1c-2d5f7b9e0a3c", "(hidden)"),
+        ("APP_LOGIN", "p@s5!X9#k2Lm$7q", "(hidden)"),
+        ("GITHUB_SHA", "3f9a1c2b4d5e6f708192a3b4c5d6e7f809112233", None),
+        ("PATH", "/nix/store/a1b2c3d4e5f6g7h8i9j0k1l2-python3/bin:/u01/x9y8z7w6v5u4", None),
+        ("APP_IMAGE", "app:1.2.3-rc1-alpine3@sha256:" + "a1b2c3d4" * 8, None),
+        ("APP_BUG", "CommitsOldTermEntriesByCount", None),
+        ("PYTEST_CURRENT_TEST", "test_a.py::test_it[a1b2c3d4e5f6] (call)", None),
+    ],
+)
+def test_a_random_inherited_value_is_hidden_unless_it_names_the_build(name, value, shown):
+    secrets = Secrets(context.list_inherited_secrets({name: value}))
+    assert secrets.hide_values(value) == (shown or value)
+
+
+@pytest.mark.parametrize("prefix", ["ghp_", "github_pat_", "glpat-", "sk_test_", "sk-ant-", "hvs.", "npm_"])
+def test_a_token_of_a_well_known_form_is_hidden_but_not_within_a_word(prefix):
+    token = prefix + "MadeUp" * 7
+    assert Secrets().hide_output(f"got {token} and\\n{token}") == "got (hidden) and\\n(hidden)"
+    for text in (f"got x{token}", f"got {prefix}short"):
+        assert Secrets().hide_output(text) == text
