@@ -216,7 +216,8 @@ def test_a_night_with_only_the_cache_is_compared_with_the_last(
 @pytest.mark.usefixtures("real_processes")
 def test_a_hunt_with_only_the_cache_continues_its_table(tmp_path: Path, environment: dict[str, str]) -> None:
     shutil.copy(tally.__file__, tmp_path)
-    (tmp_path / "tally.toml").write_text(f'{tally.SYSTEM_FILE}\n[settings]\nBROKER = "amqp://mq"\n')
+    system = tally.SYSTEM_FILE.replace("[http]", 'env = { BROKER = "{BROKER}" }\n[http]')
+    (tmp_path / "tally.toml").write_text(f'{system}\n[settings]\nBROKER = "amqp://mq"\n')
     hunt = 'system = "tally.toml"\nsetting = "BROKER=amqp://u:swordfish@mq"\nbudget = "3min"\ntrials = 2'
     (tmp_path / "night.toml").write_text(f'[[hunts]]\n{hunt}\nchecklist = "only"')
     cells = []
