@@ -7,12 +7,14 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
+from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.harness import generator as gen
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.generator.simulate import simulate
-from splitbrain.harness.history import Op, OpType
+from splitbrain.harness.history import History, Op, OpType
 from splitbrain.harness.systems.clients import Refused
 from splitbrain.workloads.register import (
     KEYS_AT_A_TIME,
@@ -23,7 +25,9 @@ from splitbrain.workloads.register import (
 )
 
 
-def served(operation: Callable[[Op, dict[str, Any]], Any], count: int = 3000) -> list[Op]:
+def served(
+    operation: Callable[[Op, dict[str, Any]], Any], count: int = 3000, concurrency: int = 6
+) -> list[Op]:
     """The events of so many operations on a store that does each at once, or refuses it."""
     values: dict[str, Any] = {}
 
@@ -39,7 +43,7 @@ def served(operation: Callable[[Op, dict[str, Any]], Any], count: int = 3000) ->
     return simulate(
         gen.clients(gen.limit(count, RegisterGenerator(create_initial_keys(), KEYS_AT_A_TIME))),
         complete,
-        concurrency=6,
+        concurrency=concurrency,
     )
 
 
@@ -53,6 +57,26 @@ def done(invoked: Op, values: dict[str, Any]) -> Refused | None:
     elif invoked.f == "write":
         values[key] = invoked.value
     return None
+
+
+@pytest.mark.parametrize(("is_broken", "valid"), [(False, "valid"), (True, "invalid")])
+def test_a_client_that_caches_versions_passes(is_broken: bool, valid: str) -> None:
+    def compare_versions(invoked: Op, values: dict[str, Any]) -> Refused | None:
+        # A deleted key is absent again, but not in the version in which it was first absent.
+        if invoked.f == "cas" and str(invoked.key) in values and (is_broken or invoked.value[0] is None):
+            return Refused("another version", code=ErrorCode.MISMATCH)
+        return done(invoked, values)
+
+    events = served(compare_versions, 600, concurrency=1)
+    history = History(replace(op, index=index) for index, op in enumerate(events))
+    assert Linearizable(is_generated=True).check(history).valid == valid
+    assert Linearizable().check(history).valid == "invalid"
+
+
+def test_no_written_number_returns_on_a_key() -> None:
+    updates = [op for op in served(done) if op.type == "invoke" and op.value is not None]
+    written = Counter((op.key, op.value[1] if op.f == "cas" else op.value) for op in updates)
+    assert set(written.values()) == {1}
 
 
 def test_one_key_of_three_is_deleted_and_has_a_short_life() -> None:

@@ -124,6 +124,7 @@ def test_an_old_run_says_for_which_checks_it_has_no_data(version, expected, tmp_
     store.write_test_record(tmp_path, store.read_test_record(tmp_path))
     judging = store.read_test_record(tmp_path).judging
     assert (judging.collects_evidence, judging.judges_convergence) == expected
+    assert not judging.judges_mismatches
 
 
 def test_an_old_run_gets_what_its_report_asked_of_the_adapter_and_the_workload():

@@ -64,6 +64,14 @@ def test_a_write_that_was_sent_may_take_effect_unless_it_awaits_a_commit(
         kv.write("x", 1)
 
 
+def test_only_a_read_proves_a_mismatch(kv):
+    kv._writes.database.command.return_value = {"n": 0}
+    kv._reads.find_one.return_value = {"value": 1}
+    assert kv.cas("x", 5, 2) is False
+    with pytest.raises(Refused, match="older value"):
+        kv.cas("x", 1, 2)
+
+
 def test_a_compare_and_set_needs_its_write_concern(kv):
     kv._writes.database.command.side_effect = [
         {"n": 0, "writeErrors": [{"code": 11000}]},

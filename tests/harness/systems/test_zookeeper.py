@@ -82,6 +82,12 @@ def test_a_key_is_created_by_its_first_write_unless_another_one_did() -> None:
         kv.write("x", 1)
 
 
+def test_a_mismatch_is_as_fresh_as_a_read() -> None:
+    kv, session = client(None, (b"5", stat(3)), sync=True)
+    assert not kv.cas("x", 1, 2)
+    assert session.asked == ["sync", "get"]
+
+
 def test_a_compare_and_set_that_read_an_old_value_changes_nothing() -> None:
     kv, session = client((b"1", stat(3)), BadVersionError())
     assert not kv.cas("x", 1, 2)
