@@ -172,7 +172,7 @@ def _count_described_nodes(description: Description, options: RunOptions) -> int
     if count := description.nodes or count_named_peers(options.agent or ""):
         return count
     if not (description.command or options.agent):
-        return 1  # the adapter reports that nothing starts a node
+        return 3  # the adapter reports that nothing starts a node
     raise SetupError(
         f"{description.file}: nodes: it is needed, because the file names no peers; "
         "write `nodes = 1` for a single server, or the number of replicas"
