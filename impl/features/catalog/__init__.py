@@ -140,6 +140,7 @@ __all__ = [
     "remove_service",
     "selectors",
     "service_to_json",
+    "sync_catalog_with_gossip",
 ]
 
 FEATURE = Feature(
