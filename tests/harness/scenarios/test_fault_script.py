@@ -332,7 +332,7 @@ def test_the_sample_of_version_8_has_an_optional_fault():
 
 def test_the_sample_of_version_9_needs_a_world_with_new_addresses():
     scenario = read(SAMPLE.with_name("version-9.json"))
-    assert (scenario.version, scenario.faults[0].f) == (build().version, "start-readdress")
+    assert (scenario.version, scenario.faults[0].f) == (9, "start-readdress")
     with pytest.raises(NemesisError, match="cannot give a node a new address"):
         scenario.build_test()
 
