@@ -374,14 +374,12 @@ def _reanalyse_with_ties_reordered(
 def _check_non_transactional_model(file: str, options: Options) -> tuple[Verdict, dict[str, Any]]:
     from splitbrain.checkers.absent_results import AbsentResultWrapper
     from splitbrain.checkers.coarse_clocks import TiedTimestampWrapper
-    from splitbrain.checkers.timeouts import FailedTimeoutWrapper
     from splitbrain.harness.verdict import Verdict
 
     history = formats.read_with_options(file, options.reading)
     for warning in history.warnings:
         _print_error(warning)
-    tied = TiedTimestampWrapper(_CHECKERS[options.model](options))
-    checker = AbsentResultWrapper(FailedTimeoutWrapper(tied))
+    checker = AbsentResultWrapper(TiedTimestampWrapper(_CHECKERS[options.model](options)))
     try:
         verdict = checker.check(history)
     except Exception as error:  # continue with the other files
