@@ -595,8 +595,8 @@ class Hub:
                     case "refresh":
                         self._refresh_files()
                     case "private entries":
-                        entries = [self._files.read_only, *map(list_private_entries, self._pids)]
-                        control.send(json.dumps({"told": _shorten(entries)}).encode())
+                        told = _shorten([self._files.read_only, *map(list_private_entries, self._pids)])
+                        control.send(json.dumps({"told": told}).encode())
                         continue
                     case "shape":
                         with _suspend_auto_reaping():

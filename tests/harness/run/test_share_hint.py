@@ -9,7 +9,7 @@ import pytest
 
 from splitbrain.harness import store
 from splitbrain.harness.history import History
-from splitbrain.harness.run.share_hint import _list_early_failures, explain_failures
+from splitbrain.harness.run.share_hint import _find_refused_path, _list_early_failures, explain_failures
 from splitbrain.harness.worlds.world import PrivateEntry
 from tests.support.commands import PYTEST, SPLITBRAIN, get_only_run, run, run_test
 from tests.support.releases import RELEASES
@@ -294,3 +294,19 @@ def test_a_problem_without_a_time_is_early_only_by_its_kind(kind, is_early):
     assert (
         kind in _list_early_failures(History.read(directory / "history.jsonl", keep=False), results, list)
     ) == is_early
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("sh: cannot create {}/new: Value too large for defined data type", "{}"),
+        ("OSError: [Errno 30] Read-only file system: '{}/disk/file'", "{}/disk"),
+        ("sqlite3.OperationalError: attempt to write a readonly database", "{}/project/large.db"),
+        ("sh: cannot create {}/disk/file: Permission denied", ""),
+    ],
+)
+def test_the_path_of_a_refused_write_is_found(tmp_path, monkeypatch, text, expected):
+    (tmp_path / "project").mkdir()
+    monkeypatch.chdir(tmp_path / "project")
+    found = _find_refused_path(text.format(tmp_path), [f"{tmp_path}/disk", f"{tmp_path}/project/large.db"])
+    assert (found or "") == expected.format(tmp_path)
