@@ -698,7 +698,7 @@ class NetnsCluster(GoroutineHolds, CallWatching):
             self._helper = None
             if (rewritten := self._directory / client_files.REWRITTEN).exists():
                 self._tell(
-                    f"the clients rewrote existing files, whose new versions are in {rewritten}; "
+                    f"the clients changed existing files, whose new versions are in {rewritten}; "
                     "to change the files themselves, name them with --share"
                 )
         # The kernel may remove a node's interface before its connections have sent their last segments.

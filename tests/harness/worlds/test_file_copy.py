@@ -202,7 +202,7 @@ def test_a_node_has_devices_and_its_own_terminals(scratch):
 
 def test_a_clients_output_is_kept_and_nothing_is_lost(scratch, servers):
     project = scratch / "project"
-    script = f"""cd {project}; mkdir out; cat src/built >out/result; echo client >>src/app.py
+    script = f"""cd {project}; mkdir out; cat src/built >out/result; echo client >>src/app.py; : >src/new
         : >db.sqlite3-wal; echo client >db.sqlite3; rm volume/photo.jpg; ! {CONNECT} db.sock"""
 
     async def main():
@@ -212,7 +212,8 @@ def test_a_clients_output_is_kept_and_nothing_is_lost(scratch, servers):
 
     asyncio.run(main())
     assert (project / "out/result").read_text() == "built\n" and not list_reached(servers)
-    assert read_files(scratch) == ["mine\n", "mine\n", "mine\nclient\n", "mine\n"]
+    assert read_files(scratch) == ["mine\n"] * 4 and not (project / "src/new").exists()
+    assert Path(f"{scratch}/nodes/client-files{project}/src/app.py").read_text() == "mine\nclient\n"
     assert not (project / "src/built").exists() and not (project / "db.sqlite3-wal").exists()
     assert Path(f"{scratch}/nodes/client-files{project}/db.sqlite3").read_text() == "client\n"
 
