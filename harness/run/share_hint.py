@@ -107,6 +107,8 @@ def _find_refused_path(text: str, read_only_paths: Sequence[str]) -> str | None:
         named = re.findall(r"""(?<![\w.])/[^\s'"`:,]+""", line)
         if os.strerror(errno.EOVERFLOW).lower() in line.lower() and named:  # its owner is another user
             return str(next(filter(os.path.exists, [named[-1], *Path(named[-1]).parents])))
+        if os.strerror(errno.EXDEV).lower() in line.lower():  # an overlay cannot rename a directory
+            return str(Path(named[0]).parent if named else Path.cwd())
         if re.search(r"(?i)read-?only", line):
             found = [path for path in read_only_paths if any(Path(one).is_relative_to(path) for one in named)]
             # SQLite's error names no file.

@@ -302,6 +302,7 @@ def test_a_problem_without_a_time_is_early_only_by_its_kind(kind, is_early):
         ("sh: cannot create {}/new: Value too large for defined data type", "{}"),
         ("OSError: [Errno 30] Read-only file system: '{}/disk/file'", "{}/disk"),
         ("sqlite3.OperationalError: attempt to write a readonly database", "{}/project/large.db"),
+        ("OSError: [Errno 18] Invalid cross-device link: 'dist' -> 'dist.old'", "{}/project"),
         ("sh: cannot create {}/disk/file: Permission denied", ""),
     ],
 )
