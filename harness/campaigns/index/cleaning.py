@@ -11,7 +11,8 @@ Rules
 2. The history, which is the nights' directories and runs.jsonl, outlives the runs. Under a bound on the size,
    it loses its oldest nights only while it takes more than half of the bound, or when no run is left.
 3. The evidence of the latest night, and of the latest planned one, goes only with the history: the runs that
-   have not passed, the other runs of their entries, such as controls, and the runs that show a finding.
+   have not passed, the other runs of their entries, such as controls, the runs that show a finding,
+   and the last run of each earlier failure that is not known to be fixed.
 4. Of the other runs, passes go first and failures last. Within each group, the oldest goes first.
 """
 
@@ -209,6 +210,7 @@ def _list_evidence(snapshot: nights.StoreSnapshot) -> Iterator[str]:
     for name in planned | {one.name for one in snapshot.nights[-1:]}:
         view = build_night_view(snapshot, name)
         yield from (run.run for run in view.runs if run.outcome not in KEPT)
+        yield from (bug.last.run for bug in view.bugs if bug.status != "fixed" and not bug.is_inconclusive)
         yield from (remark.run for remark in view.remarks if remark.label == FINDING)
         yield from (finding.run for finding in view.log_findings)
         yield from (finding.run.rpartition("/")[0] for finding in view.portability_findings)

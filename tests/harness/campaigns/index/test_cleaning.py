@@ -166,6 +166,15 @@ def test_passes_go_before_older_failures(words, nights):
     assert store.list_runs(nights.root) == [runs[2], runs[1]]
 
 
+def test_the_last_run_of_a_failure_that_was_not_looked_for_again_stays(nights):
+    runs = []
+    for test in [("set", "none", "loses writes")] * 2 + [("register", "none", "")]:
+        runs.append(nights.run(test, "1.0"))
+        nights.begins += timedelta(days=1)
+    clean(nights.root)
+    assert store.list_runs(nights.root) == [runs[1]]
+
+
 def test_a_bound_deletes_the_oldest_runs_and_then_the_oldest_nights(tmp_path, capsys):
     runs = [copy_run(tmp_path, day, 1_000_000) for day in range(1, 7)]
     index.update(tmp_path)
