@@ -106,6 +106,7 @@ def write_without_replacing(scenario: Scenario, path: Path) -> Path:
         candidate = path.with_stem(f"{path.stem}-{number}")
     try:
         paths.write_atomically(candidate, data)
+        candidate.chmod(0o600)  # it has the options as they were given
     except BaseException:
         candidate.unlink()
         raise
