@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Iterable, Mapping
+from itertools import takewhile
 from typing import Any
 
 from splitbrain.harness.worlds.docker.compose_file import Project
@@ -81,13 +82,15 @@ class Choices:
         """The services that run another project's program."""
 
     def _is_replica_of_entry(self, name: str) -> bool:
-        """Return whether a service has the entry's program, and but for a number its name, like `node2`."""
+        """Return whether a service has the entry's program, and a name like `node2` or `node-b`."""
 
         def describe(name: str) -> tuple[object, ...]:
             service = self._all[name]
             program = _get_repository(service) or service.get("build")
             ports = _list_ports(service) or _list_ports(self._all[self.entry])
-            return re.sub(r"\d+", "", name), program, ports
+            # Options differ between replicas, whereas a subcommand such as `worker` gives another role.
+            words = [*takewhile(str.isalpha, _join_command(service).split())]
+            return re.sub(r"\d+|[-_.][a-z]$", "", name), program, ports, words[:1]
 
         return describe(name) == describe(self.entry)
 

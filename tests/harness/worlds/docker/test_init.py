@@ -155,12 +155,18 @@ def test_well_known_images_are_marked_as_third_party(capsys, other, is_marked):
         ),
         ("build: ., ports: [81]", "build: .", ["node1", "node2", "node3"]),
         ("build: ., ports: [81]", "build: ./worker", ["node1"]),
+        ("build: ., ports: [81], command: serve", "build: ., command: worker", ["node1"]),
     ],
 )
 def test_replicas_of_the_tested_service_are_treated_alike(first, others, requested):
     description = draft(f"node1: {{{first}}}", f"node2: {{{others}}}", f"node3: {{{others}}}")
     assert description.requests_to == requested
     assert not any(one.is_third_party for one in description.start_order)
+
+
+def test_replicas_may_be_named_by_letters():
+    description = draft(*(f"node-{letter}: {{image: acme/kv, ports: [80]}}" for letter in "abc"))
+    assert description.requests_to == ["node-a", "node-b", "node-c"]
 
 
 @pytest.mark.parametrize(("build", "marked"), [("build: ., ", []), ("", ["a", "b"])])
