@@ -7,6 +7,8 @@ everything after it.
 
 An edge's label is the operation that requires it, as a position in the columns of `RegisterOperations`. The
 label is -1 if real time, a version number or a cas requires the edge.
+
+An edge with an owner holds only in that session's view. A cycle counts if it has at most one owner.
 """
 
 from __future__ import annotations
@@ -39,14 +41,17 @@ class Graph:
     def __init__(self, versions: int) -> None:
         self.versions = versions
         self.vertices = versions
-        self._parts: list[tuple[Column, Column, Column]] = []
+        self._parts: list[tuple[Column, Column, Column, Column]] = []
 
-    def add_edges(self, source: Column, target: Column, label: Column, vertex_count: int) -> None:
+    def add_edges(
+        self, source: Column, target: Column, label: Column, vertex_count: int, owner: Column | None = None
+    ) -> None:
         """Add an edge from `source[i]` to `target[i]` with the label `label[i]`, for each i.
 
         `vertex_count` is the graph's total number of vertices, including any that these edges introduce.
+        `owner[i]` is a session, or -1 if the edge holds for all.
         """
-        self._parts.append((source, target, label))
+        self._parts.append((source, target, label, np.full(len(source), -1) if owner is None else owner))
         self.vertices = max(self.vertices, vertex_count)
 
     def copy(self) -> Graph:
@@ -57,7 +62,17 @@ class Graph:
 
     def find_short_cycle(self) -> list[tuple[int, int]]:
         """Return a short cycle as (version, label of the incoming edge) pairs, or [] if there is none."""
-        source, target, label = map(np.concatenate, zip(*self._parts, strict=True))
+        source, target, label, owner = map(np.concatenate, zip(*self._parts, strict=True))
+        left = mark_vertices_in_or_between_cycles(source, target, self.vertices)
+        inside = np.flatnonzero(left[source] & left[target])
+        owners = owner[inside]
+        for session in np.unique(owners):
+            view = inside[(owners < 0) | (owners == session)]
+            if cycle := self._find_short_cycle_among(source[view], target[view], label[view]):
+                return cycle
+        return []
+
+    def _find_short_cycle_among(self, source: Column, target: Column, label: Column) -> list[tuple[int, int]]:
         left = mark_vertices_in_or_between_cycles(source, target, self.vertices)
         inside = np.flatnonzero(left[source] & left[target])
         after: defaultdict[int, list[tuple[int, int]]] = defaultdict(list)

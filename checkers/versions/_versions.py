@@ -19,7 +19,7 @@ Complexity: O(n log n) for n operations. The logarithm comes from sorting the ve
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Literal
 
 import numpy as np
@@ -27,6 +27,7 @@ from numpy.typing import NDArray
 
 from splitbrain.checkers._common.initial_values import expand_initial_option, infer_initial_values
 from splitbrain.checkers._common.register_columns import RegisterOperations, to_register_columns
+from splitbrain.checkers._common.register_kinds import WRITE
 from splitbrain.checkers._common.values import INFER_INITIAL
 from splitbrain.checkers.versions._columns import VersionOrder
 from splitbrain.harness.history import OK, History
@@ -94,11 +95,14 @@ class VersionHistory:
         return np.asarray(in_time | numbered | made_from)
 
 
-def infer_versions(history: History, writes: Writes = "linearizable", initial: Any = None) -> VersionHistory:
+def infer_versions(
+    history: History, writes: Writes = "linearizable", initial: Any = None, *, drops_rewrites: bool = False
+) -> VersionHistory:
     """Work out when each version of each register was written and overwritten.
 
     Real time orders the writes only if `writes` is "linearizable". `initial` is the registers' initial value,
     or INFER_INITIAL to infer it from the history. Raises NotARegister if the history is not one of registers.
+    `drops_rewrites` leaves out the writes of an initial value, and whatever may have observed them.
     """
     from splitbrain.checkers.versions import _order
 
@@ -110,6 +114,8 @@ def infer_versions(history: History, writes: Writes = "linearizable", initial: A
     ) or {}
     if first:
         columns = to_register_columns(history, "dropped", first)
+    if drops_rewrites:
+        columns = _drop_rewrites_of_initial_values(columns)
     complete = history.operations.complete[columns.row]
     ok = history.operations.outcome[columns.row] == OK
     number_of_row = np.where(ok, history.version[complete], -1)
@@ -131,6 +137,17 @@ def infer_versions(history: History, writes: Writes = "linearizable", initial: A
         history, columns, number_of_row, repeated, key, writer, since, by, happened, number, over, over_by,
         next_number, maybe_over, {history.keys[key]: value for key, value in first.items()},
     )  # fmt: skip
+
+
+def _drop_rewrites_of_initial_values(columns: RegisterOperations) -> RegisterOperations:
+    is_rewrite = columns.written == columns.key  # the initial value of key k has the id k
+    since = np.full(columns.keys, columns.horizon)
+    np.minimum.at(since, columns.key[is_rewrite], columns.start[is_rewrite])
+    is_ambiguous = (columns.observed == columns.key) & (columns.finish > since[columns.key])
+    kind, observed = columns.kind.copy(), columns.observed.copy()
+    kind[is_ambiguous], observed[is_ambiguous] = WRITE, -1  # a cas still writes its value
+    is_dropped = is_rewrite | (is_ambiguous & (columns.written < 0))
+    return replace(columns, kind=kind, observed=observed).select_operations(~is_dropped)
 
 
 def _collect_version_numbers(

@@ -8,8 +8,10 @@ Verifies
     - *monotonic-writes*: a session's writes take effect in the order in which it made them;
     - *writes-follow-reads*: a write takes effect after the writes that its session read before;
     - *pram*: a session that sees a write also sees the writer's earlier writes, on all keys;
-    - *causal*: it also sees everything that the writer had seen. This is the first four together, over all
-      keys (J. Brzezinski et al., "From Session Causality to Causal Consistency", PDP 2004).
+    - *causal*: it also sees everything that the writer had seen. This extends the first four to all keys
+      (J. Brzezinski et al., "From Session Causality to Causal Consistency", PDP 2004).
+    The first four need one order of a key's writes. With pram and causal, each session may see concurrent
+    writes in its own order, unless versions or `writes="linearizable"` order them.
     Guarantees that are not promised are checked and reported, but do not affect the verdict. A read of a
     value that was never written violates all of them.
 
@@ -21,7 +23,7 @@ Does not verify
 Algorithm and source
     Each guarantee adds edges (`_graph`) to the known order of versions (`_versions`). It can hold iff there
     is no cycle, which is exact for each key. Vector clocks track each operation's past across keys, as in A.
-    Bouajjani et al., "On Verifying Causal Consistency", POPL 2017 (the pattern CyclicCF, per key).
+    Bouajjani et al., "On Verifying Causal Consistency", POPL 2017 (CyclicCF and CyclicHB, per key).
 
 Complexity
     O(n log n) for n operations. For s sessions, of which w write the same key, pram and causal take
@@ -39,6 +41,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
+import msgspec
 import numpy as np
 from numpy.typing import NDArray
 
@@ -101,7 +104,15 @@ class Sessions:
             versions = infer_versions(history, self.writes, self.initial)
         except NotARegister as error:
             return self._build_unknown_verdict(f"Not judged: {error}.")
-        return annotate_with_initial_values(_SessionCheck(self, versions).run_checks(), versions.found_out)
+        verdict = _SessionCheck(self, versions).run_checks()
+        if verdict.valid == "unknown" and versions.found_out and versions.repeated.any():
+            certain = infer_versions(history, self.writes, self.initial, drops_rewrites=True)
+            if (found := _SessionCheck(self, certain).run_checks()).valid == "invalid":
+                verdict = found
+            else:
+                remedy = "If the keys began empty, say so with --initial=nil."
+                verdict = msgspec.structs.replace(verdict, summary=f"{verdict.summary} {remedy}")
+        return annotate_with_initial_values(verdict, versions.found_out)
 
     def _build_unknown_verdict(self, summary: str) -> Verdict:
         return Verdict(checker=self.name, valid="unknown", summary=summary)
@@ -174,7 +185,9 @@ class _SessionCheck:
         if cycle := base_graph.find_short_cycle():
             self._record_cycle("version order", cycle)
             return
-        for name in SINGLE[2:] if self.checker.writes == "by-session" else ():
+        # PRAM alone does not order a write after its session's reads for other sessions.
+        ordering = ("monotonic-writes",) if set(self.checker.promised) == {"pram"} else SINGLE[2:]
+        for name in ordering if self.checker.writes == "by-session" else ():
             base_graph = self._build_graph_with_guarantees(base_graph, [name])
             if cycle := base_graph.find_short_cycle():
                 if name not in self.checker.promised:
@@ -207,6 +220,7 @@ class _SessionCheck:
         single |= set(SINGLE) if "causal" in guarantees else set()
         rows = np.lexsort((columns.start, seen.place))
         graph = base_graph.copy()
+        owner = np.full_like(self.session, -1) if self.checker.writes == "linearizable" else self.session
         for name, imposed_version, constrained_version in (
             ("read-your-writes", acknowledged, reads),
             ("monotonic-reads", reads, reads),
@@ -217,11 +231,15 @@ class _SessionCheck:
                 edges = build_session_edges(
                     rows, seen.place, imposed_version, constrained_version, columns.values, graph.vertices
                 )
-                graph.add_edges(*edges)
+                is_shared = name in guarantees or constrained_version is writes
+                graph.add_edges(*edges, owner=None if is_shared else owner[edges[2]])
         for name in ("pram", "causal"):
             if name in guarantees and name in self.causal_constraints:
                 causal_edges = self.causal_constraints[name]
-                graph.add_edges(causal_edges.source, causal_edges.target, causal_edges.label, graph.vertices)
+                source, target, label = causal_edges.source, causal_edges.target, causal_edges.label
+                is_causal_order = (target == columns.written[label]) & (name == "causal")
+                owners = np.where(is_causal_order, -1, owner[label])
+                graph.add_edges(source, target, label, graph.vertices, owners)
         return graph
 
     @cached_property

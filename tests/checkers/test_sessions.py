@@ -277,7 +277,8 @@ def happened(history: History) -> Iterator[Done]:
 class Oracle:
     """The definitions, tried out on every order of each key's versions."""
 
-    def __init__(self, history: History, writes: str) -> None:
+    def __init__(self, history: History, writes: str, guarantee: str) -> None:
+        self.has_views = guarantee in ("pram", "causal") and writes != "linearizable"
         every = list(happened(history))
         self.horizon = len(history)
         self.start = {one.wrote: one.start for one in every if one.wrote}
@@ -304,7 +305,7 @@ class Oracle:
                 self.before.add((a, b))
         self.before |= {(one.observed, one.wrote) for one in self.done if one.observed and one.wrote}
         if writes == "by-session":
-            self.before |= {*self.demands(MW), *self.demands(WFR)}
+            self.before |= {*self.demands(MW), *(() if guarantee == "pram" else self.demands(WFR))}
 
     @property
     def impossible(self) -> bool:
@@ -316,13 +317,15 @@ class Oracle:
         )  # fmt: skip
 
     def allows(self, guarantee: str) -> bool:
-        demands = set(self.demands(guarantee))
+        viewers = {one.process for one in self.done} if self.has_views else {None}
+        views = [set(self.demands(guarantee, viewer)) for viewer in viewers]
         by_key = defaultdict(list)
         for version in self.versions:
             by_key[version[0]].append(version)
         return all(
             any(self.fits(order, demands) for order in itertools.permutations(by_key[key]))
             for key in {one.key for one in self.done}
+            for demands in views
         )
 
     def fits(self, order: Any, demands: set[tuple[Any, Any]]) -> bool:
@@ -333,12 +336,12 @@ class Oracle:
         asked = [(a, b) for a, b in demands if a in place and b in place]
         return all(place[a] < place[b] for a, b in inside) and all(place[a] <= place[b] for a, b in asked)
 
-    def demands(self, guarantee: str) -> Iterator[tuple[Any, Any]]:
-        """Pairs of versions, the first of which may not be the newer."""
+    def demands(self, guarantee: str, viewer: Any = None) -> Iterator[tuple[Any, Any]]:
+        """Pairs of versions, the first of which may not be the newer, for one session or for all."""
         for a, b in itertools.product(self.done, repeat=2):
             if a.process != b.process or a.end >= b.start or a.key != b.key:
                 continue
-            observed_a, observed_b = a.ok and a.observed, b.ok and b.observed
+            observed_a, observed_b = a.ok and a.observed, b.ok and viewer in (None, b.process) and b.observed
             if a.wrote and observed_b and guarantee in (RYW, "pram", "causal"):
                 yield a.wrote, observed_b
             if observed_a and observed_b and guarantee in (MR, "pram", "causal"):
@@ -348,15 +351,16 @@ class Oracle:
             if observed_a and b.wrote and guarantee in (WFR, "causal"):
                 yield observed_a, b.wrote
         if guarantee in ("pram", "causal"):
-            yield from self.past_demands(causal=guarantee == "causal")
+            yield from self.past_demands(viewer, causal=guarantee == "causal")
 
-    def past_demands(self, *, causal: bool) -> Iterator[tuple[Any, Any]]:
+    def past_demands(self, viewer: Any, *, causal: bool) -> Iterator[tuple[Any, Any]]:
         for one in self.done:
             earlier = [a for a in self.done if a.process == one.process and a.end < one.start]
+            is_own = viewer in (None, one.process)
             for past, version in (
-                (self.closed(earlier, causal), one.wrote),
+                (self.closed(earlier, causal), (is_own or causal) and one.wrote),
                 (self.closed([*earlier, *([one] if one.observed and not one.wrote else [])], causal)
-                 + self.authors(one, causal), one.ok and one.observed),
+                 + self.authors(one, causal), is_own and one.ok and one.observed),
             ):  # fmt: skip
                 for a in past:
                     if version and a.wrote and a.key == one.key and a is not one:
@@ -408,7 +412,7 @@ def test_it_agrees_with_the_definitions(
     history = History(history_from(steps, keys, numbered))
     if continues:
         history = with_continuing_clients(history, 3)
-    oracle = Oracle(history, writes)
+    oracle = Oracle(history, writes, guarantee)
     verdict = Sessions([guarantee], writes).check(history)
     if oracle.impossible:
         assert verdict.valid != "valid"
