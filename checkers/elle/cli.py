@@ -410,7 +410,7 @@ def _build_bank_checker(options: Options) -> Checker:
 def _build_cas_register_checker(options: Options) -> Checker:
     from splitbrain.checkers.linearizability.linearizable import Linearizable
 
-    return Linearizable("cas-register", initial=options.initial)
+    return Linearizable("cas-register", initial=options.initial, needs_observation=True)
 
 
 def _build_comments_checker(options: Options) -> Checker:

@@ -109,6 +109,8 @@ STATE_BYTES = 200
 OPERATIONS_MAX = 100
 """The maximum number of operations shown for one violation. The last ones are kept."""
 
+_BLIND_UPDATES = ("write", "put", "append", "enqueue", "push", "insert")
+"""The operations of the built-in models that succeed in any state."""
 _SMALL_KEY_OPERATIONS = 16
 """The search of such a key takes less time than its set-up, so threads would only compete for the GIL."""
 _SMALL_KEY_SECONDS = 1.0
@@ -137,6 +139,8 @@ class Linearizable:
     """The initial value of every object. For registers, it may be a map from key to initial value."""
     is_generated: bool = False
     """Whether the operations come from the workload `register`. See `_mismatches`."""
+    needs_observation: bool = False
+    """Whether a history of nothing but writes is unknown. A part of a history may well have no read."""
 
     @property
     def name(self) -> str:
@@ -262,6 +266,7 @@ class _LinearizabilityCheck:
     """When all searches must end. The first one sets it."""
     registers: list[RegisterOperations] = field(default_factory=list)
     """The operations that were checked as registers."""
+    has_mismatches: bool = False
 
     @property
     def invalid_keys(self) -> set[int]:
@@ -280,6 +285,7 @@ class _LinearizabilityCheck:
 
         Stated mismatches need a search, so they are added last, and only on keys without another violation.
         """
+        self.has_mismatches = FAILED_CAS in columns.kind
         is_stated = (columns.kind == FAILED_CAS) & (self.checker.failed_cas == "stated")
         self._check_register_operations(columns.select_operations(~is_stated) if is_stated.any() else columns)
         keys = np.setdiff1d(columns.key[is_stated], [*self.invalid_keys])
@@ -544,6 +550,13 @@ class _LinearizabilityCheck:
         if not self.violations or self.violations[-1].key != key:  # else another part of the same object
             self.violations.append(ViolationCandidate(key, invocation_index, build_evidence, illegal_after))
 
+    def _has_observation(self) -> bool:
+        """Return whether any result depends on an object's state."""
+        operations = self.history.operations
+        observes = np.array([f not in _BLIND_UPDATES for f in self.history.fs], np.bool_)[operations.f]
+        has_version = self.history.version[operations.complete] >= 0
+        return self.has_mismatches or bool(((observes | has_version) & (operations.outcome == OK)).any())
+
     def _build_verdict(self, operation_count: int, key_count: int) -> Verdict:
         scope = f"{operation_count} operations" + (f" on {key_count} keys" if key_count > 1 else "")
         doubts: list[Evidence] = []
@@ -579,6 +592,9 @@ class _LinearizabilityCheck:
             summary = (
                 f"There is nothing to judge: none of {len(self.history.operations)} operations succeeded."
             )
+        elif self.checker.needs_observation and not self._has_observation():
+            validities.append("unknown")
+            summary = "There is nothing to judge: values were written, but no read succeeded."
         else:
             summary = f"Linearizable: {scope} fit one sequential order."
             if (ignored := len(self.history.operations) - operation_count) == 1:

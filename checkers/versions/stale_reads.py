@@ -51,13 +51,16 @@ class StaleReads:
     nodes: Sequence[str] = ()
     initial: Any = None
     """The initial value of the registers, as in `Linearizable.initial`."""
+    needs_observation: bool = False
+    """As in `Linearizable`."""
 
     @property
     def name(self) -> str:
         return "linearizable"
 
     def check(self, history: History) -> Verdict:
-        promised = Linearizable(stale_reads=True, initial=self.initial).check(history)
+        weak = Linearizable(stale_reads=True, initial=self.initial, needs_observation=self.needs_observation)
+        promised = weak.check(history)
         if promised.valid != "valid":
             return promised
         first = dict(promised.details.get("initial", ()))

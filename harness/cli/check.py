@@ -8,6 +8,7 @@ import sys
 import tempfile
 from collections.abc import Collection
 from contextlib import AbstractContextManager, nullcontext
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -269,6 +270,7 @@ def _build_checker(
     from splitbrain.checkers.coarse_clocks import TiedTimestampWrapper
     from splitbrain.checkers.linearizability.linearizable import Linearizable
     from splitbrain.checkers.linearizability.models import build_model_by_name
+    from splitbrain.checkers.versions.stale_reads import StaleReads
 
     name = options.model or default
     initial = None if is_own_run else INFER_INITIAL
@@ -293,6 +295,8 @@ def _build_checker(
             validate_initial_option(name, initial)
         except ValueError as error:
             raise ValueError(f"--initial={options.initial}: {error}") from error
+    if isinstance(checker, Linearizable | StaleReads) and not _is_custom_model(name):
+        checker = replace(checker, needs_observation=True)
     return AbsentResultWrapper(TiedTimestampWrapper(checker), tolerates_polls=name == "kafka")
 
 

@@ -3,7 +3,8 @@
 Rules
 -----
 1. `--type` and `--missing` decide first. Otherwise, a word that a client wrote is a value.
-2. An error in place of a result makes the outcome unknown, even if the record says `ok`.
+2. An error in place of a result makes the outcome unknown, even if the record says `ok`. A read keeps
+   the text if clients write such texts, or if it may be the initial value among plain words such as "up".
 3. An update succeeded if its record says `ok`, or if its result is understood: none, a word such as "OK", a
    written value or a version. Any other result is refused.
 4. A custom model interprets results itself, except those of writes in records of whole operations, which
@@ -174,6 +175,14 @@ class _Interpreter:
         return {dict if isinstance(one, dict) else one for one in values[~values.is_list()].list_distinct()}
 
     @cached_property
+    def _has_written_errors(self) -> bool:
+        return any(map(words.is_failure, self._written))
+
+    @cached_property
+    def _has_written_states(self) -> bool:
+        return any(map(words.is_state, self._written))
+
+    @cached_property
     def _has_appends(self) -> bool:
         return "append" in self._table.f
 
@@ -250,15 +259,30 @@ class _Interpreter:
             table.value[rows] = nothing
         elif not isinstance(result, str) or self._is_value(result):
             return
-        elif not table.is_stated[table.source[at]] and (stated := self._types.get(normalize_keyword(result))):
+        elif (not table.is_stated[table.source[at]] or words.is_failure(result)) and (
+            stated := self._types.get(normalize_keyword(result))
+        ):
             self._set_outcome(rows, stated, result)
         elif not may_guess or (is_kv and self._starts_with_written_text(result)):
             return
         elif self._is_nothing(result) or (result == "" and self._has_deletions):
             table.value[rows] = nothing
             self._assume("no client wrote are read as missing (see --missing)", result)
-        elif words.is_failure(result):
+        elif words.is_failure(result) and not self._may_be_value(rows, result):
             self._set_unknown(rows, result)
+
+    def _may_be_value(self, rows: Integers, text: str) -> bool:
+        """Return whether an error text may be a damaged value, or a state that its key began with."""
+        table = self._table
+        if self._has_written_errors:
+            return True
+        if not (table.is_stated[table.source[rows[0]]] and words.is_state(text) and self._has_written_states):
+            return False
+        keys, key = table.key.number()
+        writes = np.flatnonzero(table.f.is_in(*UPDATES) & table.type.is_in("ok"))
+        first_write = np.full(len(keys), len(key))
+        np.minimum.at(first_write, key[writes], writes)
+        return bool((self._invocations[rows] < first_write[key[rows]]).any())
 
     def _starts_with_written_text(self, text: str) -> bool:
         return any(text[:length] in self._written for length in range(1, min(len(text), 200) + 1))

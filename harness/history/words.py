@@ -25,6 +25,7 @@ _FAILURE = re.compile(
     r"|(?:no|not|not the|wrong) (?:leader|quorum))\b"
 )
 _TIMEOUT = re.compile(r"(?!.*(?:connect|dial|lock|statement)).*(?:timed?out|deadlineexceeded)")
+_STATE = re.compile(r"(?!e?timed?out|deadline|econn|eof$|err$|exception)[a-z]{2,}")
 _WHY_EMPTY = re.compile(
     r"(?<!leader)(?<!host)(?<!getaddrinfoe)notfound|no(?:such)?(?:key|value|rows?|node)|exist(?!ing)|missing|absent"
     r"|empty(?!re)|match|conflict|compar|condition|(?<!un)expected|^cas|^(?:404|409|412)"
@@ -63,6 +64,11 @@ def is_failure(value: object) -> bool:
         and not is_nothing(value)
         and has_error(value)
     )
+
+
+def is_state(value: object) -> bool:
+    """Return whether the value is a plain word that may name a state, such as "up" or "unavailable"."""
+    return isinstance(value, str) and _STATE.fullmatch(value.removeprefix(":").lower()) is not None
 
 
 def is_timeout(error: object) -> bool:

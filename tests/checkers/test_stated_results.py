@@ -9,6 +9,7 @@ import json
 import pytest
 
 from splitbrain import History, Op
+from splitbrain.checkers.elle.cli import main as elle_main
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.harness.cli import main
 from splitbrain.harness.history import encode, formats
@@ -117,6 +118,34 @@ def test_the_clock_does_not_order_unrelated_writes(check):
     assert check("sessions:causal", "ann write x 1; bob read x 1; bob write x 2; bob read x 1") == INVALID
 
 
+@pytest.mark.parametrize("model", ["sessions:pram", "sessions:causal"])
+def test_readers_may_disagree_on_the_order_of_concurrent_writes(check, model):
+    reads = "cat read x 1; cat read x 2; {0} read x 2; {0} read x 1"
+    assert check(model, f"ann write x 1; bob write x 2; {reads.format('dan')}") == VALID
+    assert check(model, f"ann write x 1; bob write x 2; {reads.format('cat')}") == INVALID
+    assert check(model, f"ann write x 1; ann write x 2; {reads.format('dan')}") == INVALID
+    numbered = 'ann write x 1 -> ok {"version": 1}; bob write x 2 -> ok {"version": 2}'
+    assert check(model, f"{numbered}; {reads.format('dan')}") == INVALID
+
+
+@pytest.mark.parametrize(
+    "between", ["bob read x 1", "ann write y 1; eve read y 1; eve write z 1; bob read z 1"]
+)
+def test_only_causal_consistency_orders_a_write_after_its_past_for_others(check, between):
+    history = f"ann write x 1; {between}; bob write x 2; cat read x 2; cat read x 1"
+    assert check("sessions:pram", history) == VALID
+    assert check("sessions:causal", history) == INVALID
+
+
+def test_a_causal_cycle_is_invalid_unless_an_initial_value_explains_it(check, capsys):
+    cycle = "ann read y 2; ann write x 1; bob read x 1; bob write y 2"
+    assert check("sessions:causal", f"ann write y 20; {cycle}") == INVALID
+    assert check("sessions:causal", f"{cycle}; bob write y 3; bob write y 2; bob read y 2") == UNKNOWN
+    assert check("sessions:causal", f"{cycle}; bob cas y [2,3]; bob read y 3") == UNKNOWN
+    assert "--initial=nil" in capsys.readouterr().out
+    assert check("sessions:causal", cycle, "--initial=nil") == INVALID
+
+
 # --- Mismatches
 
 FALSE = 'ok {"value": false}'
@@ -158,7 +187,7 @@ def test_a_mismatch_in_a_record_of_a_whole_operation_is_judged(tmp_path):
     ],
 )
 def test_only_a_race_with_a_write_excuses_a_mismatch(check, before, after, code):
-    history = f"ann write x 1; {before}; bob cas x [1,3] -> {FALSE}; {after}"
+    history = f"ann write x 1; ann read x 1; {before}; bob cas x [1,3] -> {FALSE}; {after}"
     assert check("cas-register", history) == code
     assert check("cas-register", history, "--failed-cas=dropped") == VALID
 
@@ -201,6 +230,39 @@ def test_an_error_text_is_a_value_only_if_a_client_wrote_it(check, capsys):
     assert check("register", 'ann write x "TIMEOUT"; ann write x 1; bob read x "TIMEOUT"') == INVALID
     assert check("register", 'bob read x "ECONNREFUSED"; ann write x 1; bob read x 1') == VALID
     assert "began with" not in capsys.readouterr().out
+
+
+def test_a_history_without_an_observation_is_unknown(check, write):
+    unread = 'ann write x 1; bob read x "ECONNRESET"'
+    assert check("register", unread) == check("consistent-prefix", unread) == UNKNOWN
+    assert check("register", f"{unread}; bob read x 1") == VALID
+    assert check("cas-register", f"{unread}; bob cas x [1,2] -> info") == UNKNOWN
+    assert check("cas-register", f"{unread}; bob cas x [3,2] -> {FALSE}") == VALID
+    assert check("kv", 'ann append x "a"; bob get x -> info') == UNKNOWN
+    assert elle_main(["-m", "cas-register", str(write(unread))]) == UNKNOWN
+    assert Linearizable().check(formats.read(write("ann write x 1"))).valid == "valid"
+
+
+def test_an_error_text_is_a_value_among_values_like_it(check):
+    torn = 'ann write x "{0}"; bob read x "{0}"; bob read x "failed:di"'
+    assert check("register", torn.format("failed:disk")) == INVALID
+    assert check("register", torn.format("failed:disk"), "--type=info=failed:di") == VALID
+    assert check("register", torn.format("done")) == VALID
+
+
+@pytest.mark.parametrize(
+    ("first", "written", "last", "code"),
+    [
+        ("unavailable", "up", "unavailable", INVALID),
+        ("down", "up", "unavailable", VALID),
+        ("unavailable", "v1", "unavailable", VALID),
+        ("timeout", "up", "timeout", VALID),
+        ("ECONNREFUSED", "up", "ECONNREFUSED", VALID),
+    ],
+)
+def test_a_word_that_is_read_first_may_be_the_initial_value(check, first, written, last, code):
+    rest = f'ann write x "{written}"; bob read x "{written}"; bob read x "{last}"'
+    assert check("register", f'ann write y "{written}"; bob read x "{first}"; {rest}') == code
 
 
 @pytest.mark.parametrize(

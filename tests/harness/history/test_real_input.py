@@ -395,7 +395,7 @@ def get(value, call=7, client=1, **output):
             ],
             VALID,
         ),
-        ([PUT, get("", Err="unavailable")], VALID),
+        ([PUT, get("", Err="unavailable"), get("a", 9)], VALID),
         ([PUT, get("", Err="OK")], INVALID),
         ([PUT, operation(0, 3, 4, {"Ok": False}, Op="cas", Key="k", Old="x", New="b"), get("a")], VALID),
         ([PUT, operation(0, 3, 4, {"Ok": True}, Op="cas", Key="k", Old="a", New="b"), get("a")], INVALID),

@@ -211,7 +211,7 @@ def test_tagged_results(check, result, expected, options):
 
 
 def test_short_rows_under_a_wide_header_stay_small(check):
-    text = table("op,value" + "," * 16_000, *["write,1"] * 50)
+    text = table("op,value" + "," * 16_000, *["write,1"] * 50, "read,1")
     assert max(map(len, csv_text.parse(Path(), text, ",").maps)) == 5
     check(text, VALID)
 
