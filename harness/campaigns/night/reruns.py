@@ -180,10 +180,13 @@ class Confirmation:
 
     def _measure_time_limit(self) -> float:
         """Return the trial's time limit. If that was only a bound, return how long the trial has taken."""
-        if not has_turns(self._entry.nemesis):
+        trial = self._entry.trial_runs[0]
+        if not (trial.seconds and has_turns(self._entry.nemesis)):
             return self._record.time_limit
-        results = store.read_results(self._root / str(self._entry.trial_runs[0].folder))
-        return min(self._record.time_limit, math.ceil(results.seconds))
+        seconds = trial.seconds * self._record.speed
+        if self.runs.is_simulated:
+            seconds = store.read_results(self._root / str(trial.folder)).seconds
+        return min(self._record.time_limit, math.ceil(seconds))
 
     def _list_missed(self, script: scenario.Scenario | None, run: RunRecord) -> frozenset[str]:
         if script and run.outcome == "unknown":
