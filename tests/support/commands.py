@@ -14,6 +14,15 @@ from splitbrain.harness.cli import main
 ROOT = Path(__file__).parents[2]
 SPLITBRAIN = [sys.executable, "-m", "splitbrain.harness.cli"]
 PYTEST = [sys.executable, "-m", "pytest", "-pno:cacheprovider"]
+SHORT_DEFAULTS = """
+import sys
+from splitbrain.harness.cli import main
+from splitbrain.harness.systems.described import guarantees
+
+guarantees.RECOVERY_SECONDS, guarantees.RECOVERY_LIMIT_SECONDS = 1.0, 10.0
+sys.exit(main(sys.argv[sys.argv.index("test") :]))
+"""
+"""A program that runs `splitbrain test` with short default deadlines."""
 
 
 def build_environment():

@@ -54,7 +54,7 @@ SCENARIOS = {
     },
     "only safety": {
         "workload": "register",
-        "operations": [Invocation(0.1, 0, "cas", "r0", [7, 8])],
+        "operations": [Invocation(0.1, 0, "read", "r0", None)],
         "safety_only": True,
     },
 }

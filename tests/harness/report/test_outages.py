@@ -89,7 +89,7 @@ def test_no_limit_is_suspected_where_a_slow_restart_ended(application, served, i
     application.send(lambda at: False)
     application.send(lambda at: 2 < at < served, name="browse")
     application.check(lambda at: at > 11)
-    assert ("is a limit" in FinalChecks().check(application.history).summary) == is_limit
+    assert FinalChecks().check(application.history).valid == ("unknown" if is_limit else "invalid")
 
 
 def test_the_reason_names_the_failure_before_what_is_permitted(application):
@@ -112,7 +112,8 @@ def test_a_worker_that_was_restarted_is_not_said_to_have_kept_running(applicatio
     ("is_done", "is_stall", "is_limit"),
     [
         (lambda at: at < 2, True, False),
-        (lambda at: at < 0.7, True, False),
+        (lambda at: at < 1.3, True, False),
+        (lambda at: at < 0.7, False, True),
         (lambda at: at < 20, False, True),
         (lambda at: at > 20, False, True),
         (lambda at: at > 2, False, False),
@@ -123,7 +124,7 @@ def test_a_limit_is_suspected_only_without_a_fault_in_the_whole_gap(application,
     application.send(lambda at: 2 < at < 12)
     application.check(is_done)
     (evidence,) = FinalChecks().check(application.history).evidence
-    assert ("stall" in evidence.details, "is a limit" in evidence.summary) == (is_stall, is_limit)
+    assert ("stall" in evidence.details, evidence.kind == "page-limit") == (is_stall, is_limit)
 
 
 @pytest.mark.parametrize(

@@ -107,7 +107,7 @@ def test_errors_are_excused_only_if_they_are_as_frequent_without_faults(
         ("compaction", 1, "valid"),
         ("slot", 3, "no liveness"),
         ("ramp", 3, "valid"),
-        ("drops", 1, "invalid"),
+        ("drops", 1, "unknown"),  # its listing ends far from the fault, as a page does
         ("slow-worker", 1, "valid"),
     ],
 )

@@ -77,7 +77,7 @@ def test_an_error_waits_for_a_callee_that_is_cut_off(run_on_pair, fault):
     run_on_pair(check)
 
 
-@pytest.mark.parametrize("fault", ["pause", "kill", "power_off", "move_to_new_address"])
+@pytest.mark.parametrize("fault", ["pause", "kill", "kill_silently", "move_to_new_address"])
 def test_only_a_running_callee_sends_errors(tmp_path, fault):
     require_real_processes()
     world = Netns()

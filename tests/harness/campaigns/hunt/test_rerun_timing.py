@@ -1,6 +1,7 @@
 """When a failure gets its reruns. The real scheduler and workers run here, in virtual time."""
 
 import copy
+from contextlib import closing
 from types import SimpleNamespace
 
 import pytest
@@ -90,10 +91,10 @@ def run_hunt(tmp_path, monkeypatch):
             monkeypatch.setattr(f"splitbrain.harness.campaigns.{module}.time", clock)
         monkeypatch.setattr(scheduler, "connection", pool)
         monkeypatch.setattr(runs.index, "update_or_print_error", lambda *_: None)
-        writer = night.create_night(root, hunt.record)
-        hunt.record = writer.record
-        hunt.resume()
-        list(HuntScheduler(writer, root, pool, hunt.planner).run_entries())
+        with closing(night.create_night(root, hunt.record)) as writer:
+            hunt.record = writer.record
+            hunt.resume()
+            list(HuntScheduler(writer, root, pool, hunt.planner).run_entries())
         return hunt.record, next((entry for entry in hunt.record.entries if entry.outcome == "invalid"), None)
 
     return run

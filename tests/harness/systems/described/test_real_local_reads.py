@@ -5,8 +5,7 @@ import sys
 
 import pytest
 
-from tests.harness.systems.described.test_real_promises import SHORT_DEFAULTS
-from tests.support.commands import ROOT, SPLITBRAIN, get_only_run, run, run_test
+from tests.support.commands import ROOT, SHORT_DEFAULTS, SPLITBRAIN, get_only_run, run, run_test
 
 pytestmark = pytest.mark.usefixtures("real_processes")
 

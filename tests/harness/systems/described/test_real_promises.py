@@ -8,7 +8,7 @@ import pytest
 
 from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import History
-from tests.support.commands import ROOT, SPLITBRAIN, get_only_run, run, run_test
+from tests.support.commands import ROOT, SHORT_DEFAULTS, SPLITBRAIN, get_only_run, run, run_test
 
 pytestmark = pytest.mark.usefixtures("real_processes")
 
@@ -27,14 +27,6 @@ read_counter_value = { request = "GET /sum/{key}" }
 EVENTUAL = 'promises = { set = "eventual", counter = "eventual", register = "eventual" }'
 NIGHTLY = pytest.mark.nightly
 KILL_ALL = "--nemesis=kill:all[start=2 duration=1]"
-SHORT_DEFAULTS = """
-import sys
-from splitbrain.harness.cli import main
-from splitbrain.harness.systems.described import guarantees
-
-guarantees.RECOVERY_SECONDS, guarantees.RECOVERY_LIMIT_SECONDS = 1.0, 10.0
-sys.exit(main(sys.argv[sys.argv.index("test") :]))
-"""
 PROBES_FIRST, CLIENTS_FIRST = "--seed=1", "--seed=4"
 """How the recovery begins."""
 
