@@ -300,7 +300,11 @@ class ComposeCluster(AdoptedCluster):
         return bool(state["Status"] == "running" and health == "healthy")
 
     def _describe_failure(self, replica: Replica, container: Any, what: str) -> SetupError:
-        lines = self._read_output(container["Id"]).decode(errors="replace").splitlines()[-_LOG_LINES:]
+        output = self._read_output(container["Id"])
+        node = next((name for name, one in self._replicas.items() if one == replica), replica.service)
+        (path := self.get_log_path(node)).parent.mkdir(exist_ok=True)
+        path.write_bytes(output)  # logs are followed only once all services are ready
+        lines = output.decode(errors="replace").splitlines()[-_LOG_LINES:]
         log = "".join(f"\n  {replica.service}| {line[:400]}" for line in lines)
         closed = f" ({_CLOSED_NOTE})" * self._project.is_closed
         return SetupError(f"{self._project.file}: {replica.service} {what}{closed}{log}")
