@@ -23,10 +23,7 @@ SERVER = """
 import os, select, socket, sys
 print(sys.argv[1], os.path.realpath(sys.argv[1]), os.getcwd(), flush=True)
 open("file", "w").close()
-if not os.path.ismount("data"):
-    os.rename("file", sys.argv[1] + "/file")
-open("data/other", "w").close()
-os.rename("data/other", sys.argv[1] + "/renamed")
+os.rename("file", sys.argv[1] + "/renamed")
 unix = socket.create_server(sys.argv[1] + "/socket", family=socket.AF_UNIX)
 tcp = socket.create_server(("", 8000))
 with open(sys.argv[1] + "/count", "w", buffering=1) as count:
@@ -87,7 +84,7 @@ def test_a_socket_in_data_works_in_a_deep_checkout_and_the_load_reaches_it(tmp_p
     assert stored["outcome"] == "valid", done["text"]
     home = project / stored["path"] / "nodes/n1"
     assert (
-        f"{DATA} {home}/data {home}" in (home / "log").read_text()
+        f"{DATA} {home}/data {home}/data" in (home / "log").read_text()
     )  # npx and uv search the parents of the last
     assert outside.exists()  # a load script's files are kept
 

@@ -159,7 +159,8 @@ def test_traefik_sends_the_run_none_of_the_users_requests(
     write_project(tmp_path, {"web": web})
     with start_users_stack(tmp_path), start_on_engines_machine(engine, *traefik):
         (tmp_path / "compose.override.yaml").write_text(json.dumps({"services": {"beacon": beacon}}))
-        output = run_script(engine, tmp_path, USERS_REQUESTS, share=f"beacon.labels{share}")
+        # Traefik has no route to a closed network, whatever its labels.
+        output = run_script(engine, tmp_path, USERS_REQUESTS, share=f"beacon.labels{share}", egress="allow")
     assert f"the run took {taken} of 20\nit has a route: {bool(share)}" in output
     notes = (tmp_path / "store/latest/nodes/isolation.txt").read_text()
     assert ("web: the run drops the labels" in notes) == (not share and source != "default rule")
