@@ -18,6 +18,7 @@ from typing import Any, Literal
 import msgspec
 from msgspec.structs import replace
 
+from splitbrain.checkers._invariant.pages import describe_page
 from splitbrain.checkers._invariant.run import ON_REPLICA, Run, get_check_name, get_replica
 from splitbrain.checkers._invariant.violations import find_violations, list_unfinished_work
 from splitbrain.checkers.deadlines import allow_for_backoff
@@ -185,7 +186,8 @@ class InvariantWorkload(Workload):
         invariant, run = _get_invariant(test), Run(history := read_history())
         unfinished = list_unfinished_work(run, run.polls)
         if invariant.is_within_given:
-            return None if unfinished else _build_page_probe(test, run)
+            is_page = all(describe_page(run, work) for work in unfinished)
+            return _build_page_probe(test, run, is_cut=bool(unfinished)) if is_page else None
         keys = {join_key(KINDS_BY_SOURCE[f"invariant:{work.kind}"], work.poll.name) for work in unfinished}
         if test.list_open_keys is not None:
             keys -= test.list_open_keys(history)
@@ -236,11 +238,13 @@ def _has_stalled_count(run: Run) -> bool:
     return any(one is not None and one == run.polls.latest[key].result.count for key, one in counts.items())
 
 
-def _build_page_probe(test: Test, run: Run) -> Source:
-    """Return more operations and checks, if a listing with gaps has a page's size. A page cannot grow."""
+def _build_page_probe(test: Test, run: Run, *, is_cut: bool) -> Source:
+    """Return more operations and checks, if a listing `is_cut` or has a page's size. A page cannot grow."""
     doubted = [poll for poll in run.polls.latest.values() if run.may_be_one_page(poll)]
     # More operations might push the newest ones out of a stuck batch, and so hide that bug.
-    if not doubted or not all(run.lacks_older_ids(poll) and not poll.result.is_at_limit for poll in doubted):
+    if not (doubted or is_cut) or not all(
+        run.lacks_older_ids(poll) and not poll.result.is_at_limit for poll in doubted
+    ):
         return None
     invariant = _get_invariant(test)
     first_id = secrets.choice(TRICKLE_IDS[: len(TRICKLE_IDS) // 2 : GROUP_SIZE])

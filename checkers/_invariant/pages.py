@@ -25,8 +25,8 @@ def describe_page(run: Run, violation: Violation) -> str | None:
     if violation.kind != "missing" or violation.early or run.deletions.keys() >= {*violation.ids}:
         return None
     last, key = violation.poll, str(violation.poll.invoke.key)
-    # The operations of the overtime may have pushed all the others off the page.
-    timely = (run.timely or run.polls).latest.get(key, last)
+    # Further operations may have pushed all the others off the page.
+    timely = (run.timely or run.before_trickle or run.polls).latest.get(key, last)
     before = run.before_last_submit.get(key, timely)
     if last.result.size > timely.result.size or last.result.size < before.result.size:
         return None

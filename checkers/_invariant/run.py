@@ -175,6 +175,8 @@ class Run:
         self.load: _Load | None = None
         self.timely: Polls | None = None
         """The results from before the overtime, if there was one."""
+        self.before_trickle: Polls | None = None
+        """The results from before the first operation of the overtime, or of a test for a page limit."""
         self.overdue: dict[str, Poll] = {}
         self.readings: dict[str, list[Reading]] = {}
         self._acknowledged = 0
@@ -192,6 +194,7 @@ class Run:
             elif invoke.f == "check":
                 self._add_check(invoke, completion)
             elif invoke.f == TRICKLE:
+                self.before_trickle = self.before_trickle or self.polls
                 self.polls = self.polls.add(invoke, completion or invoke)
         self._creations: dict[int, Submission] = {}
         self.deletions: dict[int, Submission] = {}

@@ -141,6 +141,16 @@ def test_the_overtime_shows_whether_a_listing_is_a_page(timely, last, size, expe
     assert judge(*map(submit, range(30)), result, result, late, late) == expected
 
 
+@pytest.mark.parametrize(
+    ("first", "size", "expected"), [(24, 7, "unknown page-limit"), (23, 8, "invalid missing")]
+)
+def test_a_listing_that_grows_by_a_further_operation_is_no_page(first, size, expected):
+    before = poll("exactly once", [[one] for one in range(23, 30)], size=7)
+    after = poll("exactly once", [[one] for one in range(first, 30)], size=size)
+    further = "trickle", "order", 99, "ok", 99
+    assert judge(*map(submit, range(30)), before, before, further, after, after) == expected
+
+
 def test_a_shrinking_backlog_without_ids_is_progress():
     polls = [poll("nothing", [[]], examples=[f"{count} waiting"]) for count in (9, 5, 5)]
     assert judge(*polls[:2]) == "unknown not-settled"
