@@ -12,6 +12,7 @@ from benchmarks.known_bugs.programs import SYSTEM_FILE, Program
 from benchmarks.known_bugs.releases import Source
 from splitbrain.harness import registry
 from tests.support.commands import require_programs
+from tests.support.privileges import require_fuse
 
 LENIENT_KEYS = {
     *("survives", "unless", "loses", "services", "third_party", "lease"),
@@ -148,6 +149,7 @@ def test_a_hunt_that_does_not_begin_is_not_green_and_gets_no_second_try(tmp_path
 )
 def test_a_real_hunt_is_read(tmp_path, capsys, real_processes, override, parts):
     require_programs("redis-server")
+    require_fuse()  # or the table also has a power cut that is not tested
     program = create_tiny_program(tmp_path, override)
     command.run_pass([program], tmp_path / "store", "--seed=1", "--checklist=only", "--trials=1")
     output = capsys.readouterr().out

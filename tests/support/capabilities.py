@@ -45,7 +45,7 @@ class SkipWithoutCapability:
     def __init__(self):
         descriptor, self._path = tempfile.mkstemp(prefix="capability-uses-")
         os.fchmod(descriptor, 0o622)  # some tests start processes as another user
-        self._file = os.fdopen(descriptor)
+        os.close(descriptor)
         self._uses = set()
         """Of the current test."""
         self._fixture_uses = defaultdict(set)
@@ -58,11 +58,12 @@ class SkipWithoutCapability:
 
     def pytest_unconfigure(self):
         self._patches.undo()
-        self._file.close()
         os.unlink(self._path)
 
     def _read_new_uses(self):
-        new = set(self._file.read().splitlines())
+        with open(self._path, "r+") as file:  # a run may have replaced the file with its client's copy
+            new = set(file.read().splitlines())
+            file.truncate(0)
         self._uses |= new
         return new
 
