@@ -9,7 +9,7 @@ greater token has been used.
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from functools import partial
 from operator import attrgetter, eq
 from typing import Any
@@ -17,7 +17,7 @@ from typing import Any
 import msgspec
 
 from splitbrain.checkers.evidence.operations import OperationsRecover
-from splitbrain.checkers.evidence.requirement import Requirement
+from splitbrain.checkers.evidence.requirement import Finding, ObservedRun, Requirement
 from splitbrain.checkers.locks import Locks
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
@@ -45,6 +45,8 @@ TRIES = 12
 """The number of final operations of each client: enough to acquire, use and release a lock."""
 NEVER_LATE_SECONDS = 3600.0
 """A wait that is longer than any operation's timeout."""
+PRIVATE_KEY = "last"
+"""The start of the locks that only one client asks for, in the final phase."""
 _PERIOD_NS = 2_000_000_000
 """The least time for which clients compete for the same newer locks. A cut-off node may fail a hundred
 acquires a second, and a lock that only one client asks for cannot have two holders."""
@@ -71,7 +73,8 @@ class Lock(Workload):
         Faults may have kept a client from doing so earlier in the run.
         """
         own = [
-            gen.limit(TRIES, LockGenerator(own=f"last{thread}")) for thread in range(test.final_thread_count)
+            gen.limit(TRIES, LockGenerator(own=f"{PRIVATE_KEY}{thread}"))
+            for thread in range(test.final_thread_count)
         ]
         return gen.any_of(*(gen.on_threads(partial(eq, thread), one) for thread, one in enumerate(own)))
 
@@ -88,7 +91,10 @@ class Lock(Workload):
         )
 
     def list_requirements(self, test: Test) -> Sequence[Requirement]:
-        return [OperationsRecover(["acquire"], grace_seconds=_get_wait_seconds(test), on_every_node=False)]
+        return [
+            OperationsRecover(["acquire"], grace_seconds=_get_wait_seconds(test), on_every_node=False),
+            _NewLockIsUsable(),
+        ]
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         return _build_checker(test, fencing=True), *build_common_checkers(test)
@@ -117,6 +123,22 @@ class Mutex(Lock):
         # A system that allows two holders must still free the lock of a silent client.
         allows_overlap = test.promise is not None and not test.promise.given
         return _build_checker(test, requires_expiry=allows_overlap), *build_common_checkers(test)
+
+
+class _NewLockIsUsable(Requirement):
+    """The requirement that some client could write under its private lock, if any has tried.
+
+    The use of a shared lock may rightly be refused, and may succeed by a grant from before the faults.
+    """
+
+    def check(self, run: ObservedRun) -> Iterator[Finding]:
+        uses = [op for _, op in run.iter_completed() if op.f == "use" and str(op.key).startswith(PRIVATE_KEY)]
+        if uses and not any(op.type == "ok" for op in uses):
+            sentence = (
+                f"No client could write under a new lock that only it had asked for, in {len(uses):,} "
+                f"attempts{run.after_heal}; the last: {uses[-1].error}."
+            )
+            yield Finding("missing", "recovery", sentence, needs_recovery=True, example=uses[-1])
 
 
 def _get_free_seconds(test: Test) -> float:

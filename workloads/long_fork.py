@@ -4,6 +4,9 @@ Every key is written once, by its own transaction, while other transactions read
 read sees only the first key and another only the second, the writes have no total order. A database whose
 replicas apply transactions in different orders fails this test without any fault.
 
+A group's last key is written much later than the others, so that groups span the faults. If a fault has lost
+the earlier keys, a read then sees only the last one.
+
 Source: Jepsen's long-fork workload (jepsen.tests.long-fork).
 """
 
@@ -32,7 +35,7 @@ from splitbrain.workloads._transactions import (
 )
 
 KEYS = 3
-"""The number of keys in a group."""
+"""The number of a group's keys that are written together."""
 WRITES = 0.3
 """The share of operations that write."""
 OLD_READS = 0.2
@@ -68,12 +71,15 @@ class LongFork(Workload):
 class LongForkGenerator(msgspec.Struct, frozen=True):
     """An endless generator of transactions that write one key of a group, or read all keys of the group.
 
-    When each key has been written once, it moves on to a new group.
+    When `KEYS` keys have been written, it moves on to a new group. Group n gets its last key at the end of
+    group 2n + 1, and is then read.
     """
 
     group: int = 0
     written: int = 0
     """How many keys of the current group have been written."""
+    completed: int | None = None
+    """The group whose last key has just been written, until it is read."""
 
     def op(self, context: Context) -> Step:
         process = context.choose_free_process()
@@ -81,15 +87,23 @@ class LongForkGenerator(msgspec.Struct, frozen=True):
             return PENDING
         draw = context.random.random()
         group = draw_earlier_number(context.random, self.group) if draw >= 1 - OLD_READS else self.group
-        keys = [f"f{group}.{number}" for number in range(KEYS)]
         if draw >= WRITES:
-            reads = [["r", key, None] for key in context.random.sample(keys, KEYS)]
-            return Operation("txn", reads, None, process, context.time), self
-        if self.written == KEYS:
-            return msgspec.structs.replace(self, group=self.group + 1, written=0).op(context)
-        write = [["w", keys[self.written], 1]]
+            group = group if self.completed is None else self.completed
+            numbers = context.random.sample(range(KEYS + 1), KEYS + 1)
+            reads = [["r", f"f{group}.{number}", None] for number in numbers]
+            after = msgspec.structs.replace(self, completed=None)
+            return Operation("txn", reads, None, process, context.time), after
+        if self.written == KEYS + group % 2:
+            return msgspec.structs.replace(self, group=group + 1, written=0).op(context)
+        write = [["w", f"f{group if self.written < KEYS else group // 2}.{self.written}", 1]]
         after = msgspec.structs.replace(self, written=self.written + 1)
         return Operation("txn", write, None, process, context.time), after
 
     def update(self, context: Context, event: Op) -> Generator:
-        return self
+        if (event.type, event.f) != ("ok", "txn"):
+            return self
+        f, key, _ = event.value[0]
+        group, _, number = key.removeprefix("f").partition(".")
+        return (
+            msgspec.structs.replace(self, completed=int(group)) if (f, number) == ("w", str(KEYS)) else self
+        )

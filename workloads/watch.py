@@ -4,6 +4,9 @@ Each waiting client watches one key, from the last index that it saw. If the ind
 0, as Consul's documentation requires. The keys are written at different rates. One is written rarely, but
 then twice in a row. The second write races with the watchers that the first one woke, and if they miss it, no
 later write wakes them.
+
+The writers also read. A store that has lost data repeats its indices, and answers no waiting client until it
+has passed that client's index again.
 """
 
 from __future__ import annotations
@@ -17,7 +20,7 @@ from splitbrain.checkers.evidence.requirement import Requirement
 from splitbrain.checkers.evidence.visibility import Access
 from splitbrain.checkers.versions.watch import Watch as WatchChecker
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
-from splitbrain.harness.history import Op
+from splitbrain.harness.history import Op, VersionedValue
 from splitbrain.harness.systems.clients import KV, Watching
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.workload_profile import WorkloadProfile
@@ -32,6 +35,8 @@ WAKE = 1.5
 """The most seconds from a change to the watch's response, in a healthy cluster."""
 PACES = (0.7, 0.28, 0.02)
 """The share of the writes that goes to each key. The last key's writes come in pairs."""
+READ_INTERVAL = 3
+"""The writers read one of the keys after so many writes."""
 
 
 class Watch(Workload):
@@ -40,7 +45,7 @@ class Watch(Workload):
     name = "watch"
     rate = 60.0
     profile = WorkloadProfile(
-        functions=("watch", "write"),
+        functions=("watch", "write", "read"),
         activity="write keys, while others wait for changes with blocking queries",
     )
 
@@ -85,6 +90,9 @@ class WatchClient:
         if operation.f == "write":
             await self._kv.write(key, operation.value)
             return operation.value
+        if operation.f == "read":
+            value, index = await self._watching.watch(key, 0, 0.0)
+            return VersionedValue(value, index if value is not None else 0)
         if operation.f != "watch":
             raise ValueError(f"no such operation on a watched register: {operation.f}")
         asked = operation.value
@@ -96,7 +104,7 @@ class WatchClient:
 
 
 class WatchGenerator(msgspec.Struct, frozen=True):
-    """An endless generator in which half of the threads watch keys, and the others write them.
+    """An endless generator in which half of the threads watch keys, and the others write and read them.
 
     The watchers are the threads with the higher numbers.
     """
@@ -107,6 +115,7 @@ class WatchGenerator(msgspec.Struct, frozen=True):
     """How many values have been written."""
     again: bool = False
     """Whether the second write of a pair is due."""
+    reads: int = 0
 
     def op(self, context: Context) -> Step:
         # Prefer watchers: the writers are fast, and would starve them.
@@ -119,12 +128,14 @@ class WatchGenerator(msgspec.Struct, frozen=True):
         if context.get_thread_bit(thread) & _compute_watcher_thread_mask(context):
             asked = {"index": self.seen[thread], "wait": WAIT}
             return Operation("watch", asked, f"w{thread % len(PACES)}", some, context.time), self
+        if self.reads < self.values // READ_INTERVAL and not self.again:
+            read = Operation("read", None, f"w{self.reads % len(PACES)}", some, context.time)
+            return read, msgspec.structs.replace(self, reads=self.reads + 1)
         value, seldom = self.values + 1, len(PACES) - 1
         number = seldom if self.again else context.random.choices(range(len(PACES)), PACES)[0]
         again = number == seldom and not self.again
-        return Operation("write", value, f"w{number}", some, context.time), WatchGenerator(
-            self.seen, value, again
-        )
+        write = Operation("write", value, f"w{number}", some, context.time)
+        return write, msgspec.structs.replace(self, values=value, again=again)
 
     def update(self, context: Context, event: Op) -> Generator:
         if event.f != "watch" or event.type != "ok" or not isinstance(event.process, int):
@@ -135,7 +146,7 @@ class WatchGenerator(msgspec.Struct, frozen=True):
         shown = event.value["index"]
         seen = shown if shown >= self.seen[thread] else 0
         all_seen = (*self.seen[:thread], seen, *self.seen[thread + 1 :])
-        return WatchGenerator(all_seen, self.values, self.again)
+        return msgspec.structs.replace(self, seen=all_seen)
 
 
 def _compute_watcher_thread_mask(context: Context) -> int:

@@ -53,6 +53,13 @@ def test_an_excuse_still_applies(row, column):
     assert excuse.note in " ".join(results.untested)
 
 
+@pytest.mark.parametrize("seed", [2, *(pytest.param(one, marks=pytest.mark.nightly) for one in range(3, 11))])
+@pytest.mark.parametrize("name", ["watch", "watch:consistent-prefix", "long-fork"])
+def test_a_wipe_is_found_whenever_the_heal_comes(name, seed):
+    (row,) = (one for one in ROWS if one.name == name)
+    assert run_cell(row, "wipe", seed).results.outcome == "invalid"
+
+
 def test_no_declaration_excuses_that_all_writes_fail():
     results = run(Row(f"{OWN}:OnlySeats"), "correct")
     assert results.outcome == "unknown" and "No write succeeded after the last heal" in results.summary
