@@ -83,7 +83,8 @@ def load():
         if MODE == "hanging":
             threading.Event().wait()
         return state | {key: "999" for key in state if key.startswith("/keys/")}
-    if MODE == "ahead" and state["saves"] < Path(__file__).with_name(state["token"]).stat().st_size:
+    # The workload's final phase, which no image has, makes one more write.
+    if MODE == "ahead" and state["saves"] + 1 < Path(__file__).with_name(state["token"]).stat().st_size:
         sys.exit("the state is too old")
     return state
 
