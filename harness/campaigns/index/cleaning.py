@@ -11,8 +11,8 @@ Rules
 2. The history, which is the nights' directories and runs.jsonl, outlives the runs. Under a bound on the size,
    it loses its oldest nights only while it takes more than half of the bound, or when no run is left.
 3. The evidence of the latest night, and of the latest planned one, goes only with the history: the runs that
-   have not passed, the other runs of their entries, such as controls, the runs that show a finding,
-   and the last run of each earlier failure that is not known to be fixed.
+   have not passed or were killed, the other runs of their entries, such as controls, the runs that show a
+   finding, and the last run of each earlier failure that is not known to be fixed.
 4. Of the other runs, passes go first and failures last. Within each group, the oldest goes first.
 """
 
@@ -207,8 +207,11 @@ class StoreCleaner:
 def _list_evidence(snapshot: nights.StoreSnapshot) -> Iterator[str]:
     """Yield the runs of rule 3. A single run after a night, such as a replay, is a night of its own."""
     planned = {folder.name for folder in night.list_nights(snapshot.root)[:1]}
-    for name in planned | {one.name for one in snapshot.nights[-1:]}:
+    names = planned | {one.name for one in snapshot.nights[-1:]}
+    unjudged = [] if names else [*snapshot.unjudged]
+    for name in names:
         view = build_night_view(snapshot, name)
+        unjudged += view.unjudged
         yield from (run.run for run in view.runs if run.outcome not in KEPT)
         yield from (bug.last.run for bug in view.bugs if bug.status != "fixed" and not bug.is_inconclusive)
         yield from (remark.run for remark in view.remarks if remark.label == FINDING)
@@ -217,6 +220,7 @@ def _list_evidence(snapshot: nights.StoreSnapshot) -> Iterator[str]:
         for entry in (entry for record in view.records for entry in record.entries):
             if any(run.outcome in FAILED or run.missing for run in entry.runs):
                 yield from (run.folder for run in entry.runs if run.folder)
+    yield from (run.run for run in unjudged if run.test is not None)
 
 
 def _read_records(directories: Iterable[Path]) -> Iterator[night.NightRecord]:

@@ -175,6 +175,22 @@ def test_the_last_run_of_a_failure_that_was_not_looked_for_again_stays(nights):
     assert store.list_runs(nights.root) == [runs[1]]
 
 
+@pytest.mark.parametrize("words", ["", "--keep=1", "--max-size=1kB"])
+@pytest.mark.parametrize("has_verdicts", [True, False])
+def test_a_killed_run_stays_until_a_later_night(words, has_verdicts, nights):
+    killed = nights.run(("set", "none", ""), "1.0")
+    (killed / "verdicts.json").unlink()
+    if has_verdicts:
+        nights.begins += timedelta(minutes=1)
+        nights.run(("set", "none", ""), "1.0")
+    clean(nights.root, *words.split())
+    assert killed.exists()
+    nights.begins += timedelta(days=1)
+    nights.run(("set", "none", ""), "1.0")
+    clean(nights.root)
+    assert not killed.exists()
+
+
 def test_a_bound_deletes_the_oldest_runs_and_then_the_oldest_nights(tmp_path, capsys):
     runs = [copy_run(tmp_path, day, 1_000_000) for day in range(1, 7)]
     index.update(tmp_path)
