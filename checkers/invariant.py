@@ -41,7 +41,7 @@ from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.falling_counts import Reading, find_lasting_fall
 from splitbrain.checkers._invariant.evidence import SHOWN_MAX as SHOWN_MAX
 from splitbrain.checkers._invariant.evidence import build_evidence, describe_violation
-from splitbrain.checkers._invariant.pages import describe_page
+from splitbrain.checkers._invariant.pages import find_ids_off_page
 from splitbrain.checkers._invariant.run import LATEST, Run, Submission, get_check_name
 from splitbrain.checkers._invariant.run import STOP_LOAD as STOP_LOAD
 from splitbrain.checkers._invariant.run import TRICKLE as TRICKLE
@@ -58,7 +58,6 @@ from splitbrain.harness.verdict import LATE, UNTESTED, Evidence, Verdict
 
 _DECLINES_MAX = 20
 """How many operations in a row may be declined by chance: two whole groups."""
-_PAGE_REMEDY = "raise it in the request, or set `next`"
 _DECLINED = " The application declined it: use {group} for new resources."
 
 
@@ -77,8 +76,8 @@ class FinalChecks:
             return Verdict(checker=self.name, valid="unknown", summary=f"An operation is malformed: {error}.")
         violations, doubts = [], [*_list_doubts(run)]
         for violation in find_violations(run, run.polls):
-            if page := describe_page(run, violation):
-                why = f"lacks IDs, but {page}, which looks like a page limit: {_PAGE_REMEDY}"
+            if violation.page:
+                why = f"lacks IDs, but {violation.page}: raise it in the request, or set `next`"
                 doubts.append(_build_doubt("page-limit", str(violation.poll.invoke.key), why))
             else:
                 violations.append(build_evidence(run, violation))
@@ -134,9 +133,6 @@ def _list_doubts(run: Run) -> Iterator[Evidence]:
             ):
                 why = "has several IDs in one row, which hides repetitions: return a line or item for each"
                 yield _build_doubt("ambiguous-row", name, why)
-            if run.may_be_one_page(poll):
-                why = f"lacks IDs, but its {poll.result.size:,} rows look like a page limit: {_PAGE_REMEDY}"
-                yield _build_doubt("page-limit", name, why)
         elif last is None or last.type != "ok":
             why = "the run ended first" if last is None else str(last.error)
             yield _build_doubt("check-did-not-run", name, f"could not run: {why}")
@@ -205,7 +201,7 @@ class EffectsAreSeen(Requirement):
             elif not listing and polls.keys() == observed.last_attempts.keys():
                 yield from _describe_unlisted_operation(name, queries)
             for check, poll in listing.items():
-                if off_page := observed.find_ids_off_page(poll):
+                if off_page := find_ids_off_page(observed, poll):
                     why = (
                         f"“{check}” held, but further operations then filled its page, which hides some IDs."
                     )

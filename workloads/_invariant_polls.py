@@ -86,9 +86,7 @@ class Overtime(msgspec.Struct, frozen=True):
         if event.type == "invoke" or self.pending is None:
             return replace(self, pending=event)
         polls = self.polls.add(self.pending, event)
-        # The trickle makes a listing grow through the usual page sizes, at which it shows no missing IDs.
-        is_unclear = any(map(self.run.may_be_one_page, polls.latest.values()))
-        is_done = not (is_unclear or list_unfinished_work(self.run, polls, are_final=True))
+        is_done = not list_unfinished_work(self.run, polls, are_final=True)
         pause_ns = 0 if self.turn % len(self.steps) else _TRICKLE_PAUSE_NS
         return replace(self, polls=polls, is_done=is_done, is_busy=False, next_ns=event.time + pause_ns)
 

@@ -18,9 +18,9 @@ from typing import Any, Literal
 import msgspec
 from msgspec.structs import replace
 
-from splitbrain.checkers._invariant.pages import describe_page
+from splitbrain.checkers._invariant.pages import describe_page, lacks_older_ids
 from splitbrain.checkers._invariant.run import ON_REPLICA, Run, get_check_name, get_replica
-from splitbrain.checkers._invariant.violations import find_violations, list_unfinished_work
+from splitbrain.checkers._invariant.violations import Violation, find_violations, list_unfinished_work
 from splitbrain.checkers.deadlines import allow_for_backoff
 from splitbrain.checkers.evidence.operations import OperationsRecover
 from splitbrain.checkers.evidence.requirement import ObservedRun, Requirement
@@ -127,9 +127,7 @@ class InvariantWorkload(Workload):
         polls, sent_ns = run.polls.latest, max((one.end.time for one in run.submissions), default=0)
         if not all(key in polls and polls[key].invoke.time >= sent_ns for key in keys):
             return False
-        if any(find_violations(run, run.polls, are_final=True)) or any(
-            map(run.may_be_one_page, polls.values())
-        ):
+        if any(find_violations(run, run.polls, are_final=True)):
             return False
         return all(one.status != "missing" for one in EffectsAreSeen().check(ObservedRun(history, 0.0)))
 
@@ -186,8 +184,8 @@ class InvariantWorkload(Workload):
         invariant, run = _get_invariant(test), Run(history := read_history())
         unfinished = list_unfinished_work(run, run.polls)
         if invariant.is_within_given:
-            is_page = all(describe_page(run, work) for work in unfinished)
-            return _build_page_probe(test, run, is_cut=bool(unfinished)) if is_page else None
+            may_grow = unfinished and all(_may_outgrow_page(run, work) for work in unfinished)
+            return _build_page_probe(test) if may_grow else None
         keys = {join_key(KINDS_BY_SOURCE[f"invariant:{work.kind}"], work.poll.name) for work in unfinished}
         if test.list_open_keys is not None:
             keys -= test.list_open_keys(history)
@@ -238,14 +236,15 @@ def _has_stalled_count(run: Run) -> bool:
     return any(one is not None and one == run.polls.latest[key].result.count for key, one in counts.items())
 
 
-def _build_page_probe(test: Test, run: Run, *, is_cut: bool) -> Source:
-    """Return more operations and checks, if a listing `is_cut` or has a page's size. A page cannot grow."""
-    doubted = [poll for poll in run.polls.latest.values() if run.may_be_one_page(poll)]
-    # More operations might push the newest ones out of a stuck batch, and so hide that bug.
-    if not (doubted or is_cut) or not all(
-        run.lacks_older_ids(poll) and not poll.result.is_at_limit for poll in doubted
-    ):
-        return None
+def _may_outgrow_page(run: Run, work: Violation) -> bool:
+    """Return whether more operations can tell a loss from a page limit."""
+    # They might push the newest ones out of a stuck batch of a round size, and so hide that bug.
+    may_be_batch = describe_page(run, work.poll) and not lacks_older_ids(run, work.poll)
+    return bool(work.page) and not (may_be_batch or work.poll.result.is_at_limit)
+
+
+def _build_page_probe(test: Test) -> Source:
+    """Return more operations and checks. A page cannot grow."""
     invariant = _get_invariant(test)
     first_id = secrets.choice(TRICKLE_IDS[: len(TRICKLE_IDS) // 2 : GROUP_SIZE])
     names = [*invariant.operations] * _PAGE_PROBES

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from itertools import dropwhile
 from typing import Literal, NamedTuple
 
 import msgspec
 
 from splitbrain.checkers._common.falling_counts import Reading
-from splitbrain.harness.faults.timeline import list_injected_faults
+from splitbrain.harness.faults.timeline import Fault, list_injected_faults
 from splitbrain.harness.history import History, Op
 
 STOP_LOAD = "stop-load"
@@ -19,7 +18,7 @@ ON_REPLICA = "@"
 """Separates a check's name from a replica's in the key of a `check`. No check has it in its name."""
 LATEST = 5
 """One of this many last operations must be listed, to show that the workers got to the end."""
-_PAGE_SIZES = frozenset({10, 15, 20, 25, 30, 50, 100, 200, 250, 500, 1000, 10_000})
+_NEAR_FAULT_NS = 1_000_000_000
 _EFFECT_BY_RESULT = {"declined": "fail", "partly declined": "info"}
 
 
@@ -245,73 +244,19 @@ class Run:
         deleted = self.select_deletions(query)
         return [key for key, sent in self.select(query).items() if sent.effect == "ok" and key not in deleted]
 
-    def may_be_one_page(self, poll: Poll) -> bool:
-        """Return whether a listing seems to be cut off, and the watch does not explain that."""
-        if not self._seems_cut_off(poll) or self.find_ids_off_page(poll):
-            return False
-        return poll.result.is_at_limit or not self._has_gap_at_restart(poll)
+    def list_faults_between(self, earlier: Submission, later: Submission) -> Sequence[Fault]:
+        """Return the faults that were active at about any time from one request to another.
 
-    def _seems_cut_off(self, poll: Poll) -> bool:
-        """Return whether a listing has the size of a page, and lacks some of the first or last IDs."""
-        if not (poll.result.is_at_limit or poll.result.size in _PAGE_SIZES):
-            return False
-        living = self.list_living_ids(poll.query)
-        return bool({*living[:LATEST], *living[-LATEST:]}.difference(*poll.result.ids))
-
-    def find_ids_off_page(self, poll: Poll) -> set[int]:
-        """Return the IDs that have no room in a listing, because the watch has filled its only page.
-
-        The listing before the watch must have been complete. A gap that contradicts the page's order is left
-        out, and so remains a loss.
+        A fault lasts until its errors have ended, because a restart takes time.
         """
-        name = str(poll.invoke.key)
-        earlier, timely = (
-            self.before_last_submit.get(name),
-            (self.timely or self.polls).latest.get(name, poll),
-        )
-        if poll.query.phase == "overtime" != timely.query.phase:  # its operations must not push a gap off
-            off_page = self.find_ids_off_page(timely)
-            return off_page and off_page.union(*timely.result.ids).difference(*poll.result.ids)
-        if earlier is None or not (poll.result.is_at_limit or self._seems_cut_off(poll)):
-            return set()
-        sent, living = self.select(poll.query), self.list_living_ids(poll.query)
-        old = {key for key in living if sent[key].invoke.index < earlier.invoke.index}
-        if old.difference(*earlier.result.ids) or len(poll.result.ids) < len(earlier.result.ids):
-            return set()
-        unlisted = {*living}.difference(*poll.result.ids)
-        length = max(LATEST, len(unlisted) // 4)  # a page in random order has no gap this long
-        if unlisted.issuperset(living[-length:]):  # the oldest come first
-            return unlisted - old
-        if unlisted.issuperset(living[:length]):  # the newest come first, but jobs may finish out of order
-            off_page = unlisted.intersection(living[: len(unlisted) + len(poll.result.ids) // 10])
-            is_clear = off_page == unlisted or not unlisted.isdisjoint(living[-len(poll.result.ids) // 2 :])
-            return off_page if is_clear else set()
-        has_gap = any(unlisted.issuperset(living[at : at + length]) for at in range(len(living) - length))
-        return set() if has_gap else unlisted
-
-    def lacks_older_ids(self, poll: Poll) -> bool:
-        """Return whether a listing lacks an ID although it has several newer ones."""
-        listed = set[int]().union(*poll.result.ids)
-        from_first_gap = dropwhile(listed.__contains__, self.list_living_ids(poll.query))
-        return len(listed.intersection(from_first_gap)) >= LATEST
-
-    def _has_gap_at_restart(self, poll: Poll) -> bool:
-        """Return whether the unlisted IDs are all those just before a restart, or all those just after one.
-
-        A page would seldom end exactly there.
-        """
-        sent, living = self.select(poll.query), {*self.list_living_ids(poll.query)}
-        missing = living.difference(*poll.result.ids)
-        listed, unlisted = [sent[key] for key in living - missing], [sent[key] for key in missing]
-        first_ns = min(one.end.time for one in unlisted)
-        last_ns = max(one.invoke.time for one in unlisted)
-        for fault in list_injected_faults(self.history):
-            restarts = fault.kind_definition.kills or fault.kind_definition.restarts != "never"
-            if not (restarts and fault.record.has_acted):
-                continue
-            is_on_one_side = last_ns <= fault.end_ns or first_ns >= fault.begin_ns
-            since_ns, until_ns = min(first_ns, fault.end_ns), max(last_ns, fault.begin_ns)
-            is_unbroken = not any(since_ns < one.invoke.time and one.end.time < until_ns for one in listed)
-            if is_on_one_side and is_unbroken:
-                return True
-        return False
+        begin_ns, end_ns = earlier.invoke.time - _NEAR_FAULT_NS, later.end.time + _NEAR_FAULT_NS
+        failures_ns = (one.invoke.time for one in reversed(self.submissions) if one.end.type != "ok")
+        for failed_ns in failures_ns:
+            if begin_ns <= failed_ns <= earlier.invoke.time:
+                begin_ns = failed_ns - _NEAR_FAULT_NS
+        return [
+            fault
+            for fault in list_injected_faults(self.history)
+            if (fault.start.begun.time if fault.start else fault.begin_ns) < end_ns
+            if begin_ns < (fault.stop.effect_ns if fault.stop else fault.end_ns)
+        ]

@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import NamedTuple
 
-from splitbrain.checkers._invariant.run import Run, Submission
+from splitbrain.checkers._invariant.run import Run
 from splitbrain.checkers._invariant.violations import Violation
-from splitbrain.harness.faults.timeline import Fault, list_injected_faults
 
 STALL = "stall"
 """The key in `Evidence.details` for a `Stall`, as an object."""
 
-_NEAR_FAULT_NS = 1_000_000_000
 _REQUESTS_MIN = 3
 _ROUND_SIZE = 10
 
@@ -43,32 +40,12 @@ def find_stall(run: Run, violation: Violation) -> Stall | None:
     if len(later) < _REQUESTS_MIN:
         return None
     # Requests that all precede the fault were lost with it, and say nothing about later work.
-    faults = [
-        one for one in list_faults_between(run, last, later[-1]) if one.begin_ns < later[-1].invoke.time
-    ]
+    faults = [one for one in run.list_faults_between(last, later[-1]) if one.begin_ns < later[-1].invoke.time]
     # A worker may have been behind when a later fault stopped it, but a round number suggests a limit.
     if len(violation.poll.result.ids) % _ROUND_SIZE == 0:
-        near = list_faults_between(run, last, later[0])
+        near = run.list_faults_between(last, later[0])
         faults = [fault for fault in faults if fault in near]
     if not faults:
         return None
     stopped_ns = max(later[0].end.time, faults[0].begin_ns)
     return Stall(round(last.invoke.time / 1e9, 3), round(stopped_ns / 1e9, 3), len(later))
-
-
-def list_faults_between(run: Run, earlier: Submission, later: Submission) -> Sequence[Fault]:
-    """Return the faults that were active at about any time from one request to another.
-
-    A fault lasts until its errors have ended, because a restart takes time.
-    """
-    begin_ns, end_ns = earlier.invoke.time - _NEAR_FAULT_NS, later.end.time + _NEAR_FAULT_NS
-    failures_ns = (one.invoke.time for one in reversed(run.submissions) if one.end.type != "ok")
-    for failed_ns in failures_ns:
-        if begin_ns <= failed_ns <= earlier.invoke.time:
-            begin_ns = failed_ns - _NEAR_FAULT_NS
-    return [
-        fault
-        for fault in list_injected_faults(run.history)
-        if (fault.start.begun.time if fault.start else fault.begin_ns) < end_ns
-        if begin_ns < (fault.stop.effect_ns if fault.stop else fault.end_ns)
-    ]

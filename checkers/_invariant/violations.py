@@ -2,7 +2,8 @@
 
 Rules
 -----
-1. Only a final result shows a violation that more time could end. A single page never shows a missing ID.
+1. Only a final result shows a violation that more time could end. The IDs that a single page lacks are
+   only in doubt (`pages`).
 2. What the replicas disagree on is reported only as that. What is wrong on all of them has its usual kind.
 """
 
@@ -12,6 +13,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Literal, NamedTuple
 
+from splitbrain.checkers._invariant.pages import describe_page, find_ids_off_page
 from splitbrain.checkers._invariant.run import Poll, Polls, Run
 
 Kind = Literal["missing", "deleted", "repeated", "refused", "not-empty", "replicas-differ"]
@@ -28,6 +30,8 @@ class Violation(NamedTuple):
     """The results of all replicas, if they differ."""
     early: Poll | None = None
     """The check that missed these IDs before any fault."""
+    page: str = ""
+    """Why the missing IDs may only lie beyond a page limit."""
 
 
 def find_violations(run: Run, polls: Polls, *, are_final: bool = False) -> Iterator[Violation]:
@@ -35,16 +39,17 @@ def find_violations(run: Run, polls: Polls, *, are_final: bool = False) -> Itera
     for results in polls.group_by_check().values():
         final = [poll for poll in results if are_final or polls.is_final(str(poll.invoke.key))]
         disputed: set[int] = set()
-        whole = [poll for poll in final if not (run.may_be_one_page(poll) or run.find_ids_off_page(poll))]
+        whole = [poll for poll in final if not (describe_page(run, poll) or find_ids_off_page(run, poll))]
         if difference := _compare_replicas(run, whole):
             yield difference
             disputed = {*difference.ids}
-        found: dict[tuple[Kind, bool], Violation] = {}
+        found: dict[tuple[Kind, bool, bool], Violation] = {}
         for poll in results:
             for violation in _check_result(run, poll, is_final=poll in final):
                 ids = [key for key in violation.ids if key not in disputed]
                 if ids or (violation.kind == "not-empty" and not difference):
-                    found.setdefault((violation.kind, bool(violation.early)), violation._replace(ids=ids))
+                    sort = violation.kind, bool(violation.early), bool(violation.page)
+                    found.setdefault(sort, violation._replace(ids=ids))
         yield from found.values()
 
 
@@ -82,13 +87,17 @@ def _check_result(run: Run, poll: Poll, *, is_final: bool) -> Iterator[Violation
     if query.expect in ("nothing", "growth"):
         return
     deletions = run.select_deletions(query)
-    if is_final and query.expect in ("exactly once", "at least once") and not run.may_be_one_page(poll):
+    living = run.list_living_ids(query)
+    if is_final and (page := describe_page(run, poll)):  # it may hide repetitions too
+        yield Violation("missing", poll, [key for key in living if key not in listed], page=page)
+    elif is_final and query.expect in ("exactly once", "at least once"):
         # These were missing before any fault, so they count even if a later one may lose their operations.
-        early, explained = run.overdue.get(poll.name), listed | run.find_ids_off_page(poll)
+        early, explained = run.overdue.get(poll.name), listed | find_ids_off_page(run, poll)
         overdue = (sent.keys() & early.result.overdue) - explained - deletions.keys() if early else set()
         explained |= overdue
         yield Violation("missing", poll, [key for key in sent if key in overdue], early=early)
-        yield Violation("missing", poll, [key for key in run.list_living_ids(query) if key not in explained])
+        missing = [key for key in living if key not in explained]
+        yield Violation("missing", poll, missing, page=describe_page(run, poll, missing))
     if is_final:
         deleted = (key for key, deletion in deletions.items() if run.is_certain_deletion(deletion))
         yield Violation("deleted", poll, [key for key in deleted if key in listed])
