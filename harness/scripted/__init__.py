@@ -8,6 +8,7 @@ session     the run, and the hand-over of operations to its thread
 nemesis     performs the test's faults and requests
 turns       lets the test and a simulation take turns
 requests    sends and records the test's requests
+addresses   lets the test's own clients reach the nodes
 checking    checks those against a model
 options     builds the run's record from the test's keywords
 outcome     describes how the test ended

@@ -17,6 +17,7 @@ from splitbrain.checkers.linearizability.models import Model
 from splitbrain.checkers.script import RequestCheck, RequestOperation
 from splitbrain.harness.errors import Indeterminate, Refused
 from splitbrain.harness.history import History
+from splitbrain.harness.scripted.addresses import Address, Addresses
 from splitbrain.harness.scripted.checking import CheckFailed, build_history, check_requests, has_only_written
 from splitbrain.harness.scripted.nemesis import PendingOperation
 from splitbrain.harness.scripted.requests import BlockingClient, copy_as_json, send_request
@@ -86,6 +87,7 @@ class ScriptedCluster:
     def __init__(self, session: Session) -> None:
         self.nodes = session.test.nodes
         self._session = session
+        self._addresses = Addresses(session)
         self._lock = threading.RLock()
         """Held during a fault, which depends on the faults before it."""
         self._cuts: dict[object, set[Link]] = {}
@@ -416,6 +418,25 @@ class ScriptedCluster:
         __tracebackhide__ = True
         return BlockingClient(self._session, self._find_host(node))
 
+    def address(self, node: str, port: int | None = None) -> Address:
+        """Return where any client library reaches a node or a service. `port` defaults to the system's.
+
+            import urllib.request
+
+            def test_a_library_reaches_a_node(cluster):
+                with urllib.request.urlopen(f"http://{cluster.address('n1')}/v1/status/leader") as response:
+                    assert response.status == 200
+
+        The result is a tuple of `host` and `port`, and "host:port" as a string. It is on loopback, admits
+        only your user, and survives restarts. Partitions do not affect it. From now on, this process can also
+        follow the nodes' own addresses and names over TCP, and `no_proxy` lists them.
+
+        A killed node refuses connections, and a paused one hangs. A subprocess can use only the returned
+        address, and gets a reset instead of a refusal. Raises `SetupError` in the simulator.
+        """
+        __tracebackhide__ = True
+        return self._addresses.open(self._find_host(node), self._choose_port(port, "address"))
+
     def request(
         self,
         node: str,
@@ -432,11 +453,7 @@ class ScriptedCluster:
         request was not sent, and `Indeterminate` if no response arrived. The request's body is not stored.
         """
         __tracebackhide__ = True
-        system, node = self._session.test.system, self._find_host(node)
-        ports = [system.description.port] if isinstance(system, DescribedSystem) else [*system.ports]
-        usual = port or next(iter(ports), None)
-        if usual is None:
-            raise TypeError("request() needs a `port`, because the system names none")
+        node, usual = self._find_host(node), self._choose_port(port, "request")
         is_json = body is not None and not isinstance(body, bytes)
         content = json.dumps(body).encode() if is_json else body or b""
         all_headers = {**({"Content-Type": "application/json"} if is_json else {}), **(headers or {})}
@@ -522,6 +539,14 @@ class ScriptedCluster:
             session.errors.append(error := CheckFailed(verdict))
             raise error
         return verdict
+
+    def _choose_port(self, port: int | None, method: str) -> int:
+        __tracebackhide__ = True
+        system = self._session.test.system
+        ports = [system.description.port] if isinstance(system, DescribedSystem) else [*system.ports]
+        if (chosen := port or next(iter(ports), None)) is None:
+            raise TypeError(f"{method}() needs a `port`, because the system names none")
+        return chosen
 
     def _find_host(self, name: str) -> str:
         """Return the node or replica with this name, or a service's first replica. It need not get faults."""

@@ -32,6 +32,7 @@ from splitbrain.harness.store import KEPT, Results, TestRecord
 from splitbrain.harness.test import Environment
 from splitbrain.harness.workers.interrupts import stop_on_sigterm
 from splitbrain.harness.worlds import InjectionError, World
+from splitbrain.harness.worlds.netns.cluster import Netns
 from splitbrain.harness.worlds.sim import Sim
 
 _Result = TypeVar("_Result")
@@ -56,6 +57,8 @@ class Session:
         self.test = replace(assembly.build_test(record), nemesis=self.faults.build_package())
         self.record = msgspec.structs.replace(record, nemesis=SCRIPT)
         self.world = world
+        if isinstance(world, Netns):
+            world.has_unique_addresses = True  # the test's own clients may follow those of two clusters
         self.cleanups: list[Callable[[], Awaitable[None]]] = []
         """What to do on the run's thread when the test ends."""
         self.review: Callable[[History, Results], bool] = lambda history, results: True
@@ -73,6 +76,8 @@ class Session:
         """The failed checks and early ends that this run has raised. A test may have several clusters."""
         self.failure: dict[str, Any] = {}
         """The outcome of the first test that has failed on this cluster, if a fixture shares it."""
+        self.has_given_address = False
+        """Whether the test can reach a node with its own client, whose writes may be unrecorded."""
         self.was_used = False
         self.has_finished = False
         self._was_misused = False

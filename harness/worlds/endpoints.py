@@ -37,7 +37,10 @@ USUAL = Endpoints()
 
 
 def get_endpoints(cluster: object) -> Endpoints:
-    """Return the cluster's endpoints. `Cluster.connect` applies them itself, but a client library cannot."""
+    """Return the cluster's endpoints. `Cluster.connect` applies them itself, but a client library cannot.
+
+    The `connect` of a cluster that has TLS leaves it out if it gets `is_raw=True`.
+    """
     return getattr(cluster, "endpoints", USUAL)
 
 

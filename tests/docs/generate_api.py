@@ -14,6 +14,7 @@ from itertools import pairwise
 from pathlib import Path
 
 import splitbrain
+from splitbrain.harness.scripted.addresses import Address
 from splitbrain.harness.worlds import CommandResult
 
 PAGE = Path(__file__).parents[2] / "docs" / "reference" / "api.md"
@@ -28,6 +29,7 @@ It mentions these other names, in modules below `splitbrain.harness`:
 MENTIONED = {
     "errors": ["ClientError"],
     "history.op": ["BrokenHistory"],
+    "scripted.addresses": ["Address"],
     "systems": ["MembershipBounds"],
     "worlds": ["CAPABILITIES", "CommandResult", "InjectionError"],
     "worlds.resources": ["NO_LIMITS"],
@@ -119,6 +121,7 @@ def render():
         ", ".join(f"[{name}](#{name.lower()})" for name in names),
         *(block for name in names for block in describe(name, getattr(splitbrain, name))),
         "## Mentioned names",
+        *describe("Address", Address, "###"),
         *describe("CommandResult", CommandResult, "###"),
     ]
     return "\n\n".join(blocks) + "\n"

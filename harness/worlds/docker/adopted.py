@@ -459,10 +459,10 @@ class AdoptedCluster(ContainerCluster):
         return await self._hosts[node].run(argv, {}, timeout, user)
 
     async def connect(
-        self, factory: Callable[[], asyncio.Protocol], node: str, port: int
+        self, factory: Callable[[], asyncio.Protocol], node: str, port: int, *, is_raw: bool = False
     ) -> tuple[asyncio.Transport, asyncio.Protocol]:
         self._check_has_address(node)
-        return await super().connect(factory, node, port)
+        return await super().connect(factory, node, port, is_raw=is_raw)
 
     def _check_has_address(self, node: str) -> None:
         if node not in self._located:

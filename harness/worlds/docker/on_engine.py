@@ -188,7 +188,7 @@ class ContainerCluster(CallWatching):
             del self._attached[role]
 
     async def connect(
-        self, factory: Callable[[], asyncio.Protocol], node: str, port: int
+        self, factory: Callable[[], asyncio.Protocol], node: str, port: int, *, is_raw: bool = False
     ) -> tuple[asyncio.Transport, asyncio.Protocol]:
         loop, port = asyncio.get_running_loop(), self.endpoints.get_port(port)
         # A process in the hub's network namespace reaches the bridge directly. Its packets are not forwarded,
@@ -201,7 +201,7 @@ class ContainerCluster(CallWatching):
             if isinstance(sock, dial_guard.UnrestrictedSocket):
                 sock.setblocking(False)
                 await loop.sock_connect(sock, (self.address(node), port))
-            tls = self.endpoints.get_tls_context()
+            tls = None if is_raw else self.endpoints.get_tls_context()
         except BaseException:
             sock.close()
             raise

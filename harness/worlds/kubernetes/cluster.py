@@ -484,9 +484,9 @@ class PodCluster(RealCluster, BaseCluster):
     # --- Clients
 
     async def connect(
-        self, factory: Callable[[], asyncio.Protocol], node: str, port: int
+        self, factory: Callable[[], asyncio.Protocol], node: str, port: int, *, is_raw: bool = False
     ) -> tuple[asyncio.Transport, asyncio.Protocol]:
-        tls = self.endpoints.get_tls_context()
+        tls = None if is_raw else self.endpoints.get_tls_context()
         sock = await self._connect_to_replica(None, self._find(node), self.endpoints.get_port(port))
         return await asyncio.get_running_loop().create_connection(
             factory, sock=sock, ssl=tls, server_hostname=node if tls else None

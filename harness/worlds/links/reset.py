@@ -30,7 +30,7 @@ _OPEN_STATES = sum(1 << state for state in (1, 4, 5, 8))
 _ESTABLISHED, _LISTENING = 1 << 1, 1 << 10
 _CONNECTED_STATES = 0xFFE & ~(_LISTENING | 1 << 7)
 """The mask of all states except "listening" and "closed"."""
-_INODE = slice(68, 72)
+_USER, _INODE = slice(64, 68), slice(68, 72)
 _ID = slice(4, 52)
 """The socket id within an inet_diag message: ports, addresses, interface and cookie."""
 _ANSWER_BYTES = 1 << 16
@@ -123,6 +123,26 @@ def count_accepted_connections() -> int | None:
                 count += sum(socket_id[:2] in ports for socket_id in established)
         return count
     return None
+
+
+def find_peer_user(sock: socket.socket) -> int | None:
+    """Return the user who owns the other end of an IPv4 connection on loopback, or None if that is closed.
+
+    Raises OSError if the kernel cannot tell.
+    """
+    (peer, peer_port), (own, own_port) = sock.getpeername(), sock.getsockname()
+    ports = struct.pack("!HH", peer_port, own_port)
+    any_cookie = b"\xff" * 8
+    socket_id = ports + struct.pack("16s16s4x8s", socket.inet_aton(peer), socket.inet_aton(own), any_cookie)
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_SOCK_DIAG) as kernel:
+        _send_request(kernel, _BY_FAMILY, 0, socket.AF_INET, socket_id)
+        response = kernel.recv(_ANSWER_BYTES)
+    if _HEADER.unpack_from(response)[1] == _ERROR:
+        _raise_on_error(response)
+    message = response[_HEADER.size :]
+    # The kernel reports root for a closed socket, and falls back to a listener if there is no socket.
+    is_open = any(message[_INODE]) and message[_ID].startswith(ports)
+    return int.from_bytes(message[_USER], sys.byteorder) if is_open else None
 
 
 def explain_why_unavailable() -> str | None:

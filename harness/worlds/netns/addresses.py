@@ -8,22 +8,22 @@ from pathlib import Path
 
 from splitbrain.harness.worlds import InjectionError
 
-NETWORK = "198.18.0."
-"""The prefix of all addresses. RFC 2544 reserves this block for benchmarks, so real networks do not use or
-route it."""
+NETWORKS = [f"198.18.{number}." for number in range(256)]
+"""The prefixes of a cluster's addresses. Usually it has the first, because a node's files may contain
+addresses. RFC 2544 reserves this block for benchmarks, so real networks do not use or route it."""
 
 _LAST_SPARE = 252
 """The clients and the hub have the two addresses after this one."""
-_ADDRESS_WIDTH = len(f"{NETWORK}{_LAST_SPARE}")
 
 
 class AddressBook:
     """The current address of each node, and whether its name resolves."""
 
-    def __init__(self, nodes: Sequence[str], hosts_file: Path) -> None:
+    def __init__(self, nodes: Sequence[str], hosts_file: Path, network: str = NETWORKS[0]) -> None:
+        self._address_width = len(f"{network}{_LAST_SPARE}")
         self.hosts_file = hosts_file
-        self.addresses = {node: f"{NETWORK}{number}" for number, node in enumerate(nodes, 1)}
-        self._spare = deque(f"{NETWORK}{number}" for number in range(len(nodes) + 1, _LAST_SPARE + 1))
+        self.addresses = {node: f"{network}{number}" for number, node in enumerate(nodes, 1)}
+        self._spare = deque(f"{network}{number}" for number in range(len(nodes) + 1, _LAST_SPARE + 1))
         self._names = {node: node for node in nodes}
         self._absent: set[str] = set()
 
@@ -60,7 +60,7 @@ class AddressBook:
     def _format_file(self) -> bytes:
         lines = ["127.0.0.1 localhost"]
         for node, address in self.addresses.items():
-            width = _ADDRESS_WIDTH + 2 + len(self._names[node])
+            width = self._address_width + 2 + len(self._names[node])
             line = f"{'#' * (node in self._absent)}{address} {self._names[node]}"  # `resolver` reads both
             lines.append(line.ljust(width))
         return "".join(f"{line}\n" for line in lines).encode()

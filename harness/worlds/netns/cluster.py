@@ -61,7 +61,7 @@ from splitbrain.harness.worlds.capabilities import (
 from splitbrain.harness.worlds.disk.change_trap import ChangePattern
 from splitbrain.harness.worlds.links.reset import RESET_CAPABILITIES
 from splitbrain.harness.worlds.netns import client_files, temporary
-from splitbrain.harness.worlds.netns.addresses import NETWORK, AddressBook
+from splitbrain.harness.worlds.netns.addresses import NETWORKS, AddressBook
 from splitbrain.harness.worlds.netns.hub_server import ForkedHub, HubServer
 from splitbrain.harness.worlds.netns.published import PublishedDirectory
 from splitbrain.harness.worlds.node.plug import SILENT_KILL_STEPS
@@ -125,6 +125,8 @@ class Netns:
         self.user_words: Sequence[str] = ()
         self.client_words: Sequence[str] = ()
         self.has_short_homes = False
+        self.has_unique_addresses = False
+        """Whether a cluster's addresses must differ from those of this process's other open clusters."""
         self.private_entries: Sequence[PrivateEntry] = ()
         self.read_only_paths: Sequence[str] = ()
 
@@ -237,7 +239,7 @@ class Netns:
         return fast_loop.run(main)
 
     async def open(self, nodes: Sequence[str], directory: Path, seed: int = 0) -> NetnsCluster:
-        """Create a cluster of 1 to 253 nodes, with addresses from 198.18.0.1. Five nodes take about 0.3 s.
+        """Create a cluster of 1 to 253 nodes, usually from 198.18.0.1. Five nodes take about 0.3 s.
 
         If the cluster is not closed, it dies with the thread that opened it.
         """
@@ -247,19 +249,20 @@ class Netns:
             raise SetupError(
                 f"a netns cluster has 1 to {NODES_MAX} nodes with different names, not {nodes!r}"
             )
-        cluster = NetnsCluster(
-            [*nodes, *spared], directory, disks=bool(self.needed & {*DISK_CAPABILITIES, DISK_JOURNAL})
-        )
+        opened, shared, common = self._plan_sharing()
+        has_fixed_homes = bool(self.needed & {DISK_JOURNAL, FIXED_HOMES})
+        short_homes = _choose_short_homes(shared) if has_fixed_homes or self.has_short_homes else None
+        if has_fixed_homes and short_homes != FIXED_HOMES_PATH:
+            raise SetupError("crash images need a private /run on each node; share only existing paths in it")
+        network = dial_guard.forbid_least_used(NETWORKS if self.has_unique_addresses else NETWORKS[:1])
+        disks = bool(self.needed & {*DISK_CAPABILITIES, DISK_JOURNAL})
+        cluster = NetnsCluster([*nodes, *spared], directory, network, disks=disks)
         cluster.capabilities |= self.needed & {*SYSCALL_CAPABILITIES, *PLUG_CAPABILITIES, DISK_JOURNAL}
         cluster._tell, cluster._named = self.tell, self._list_named_paths()
-        cluster._opened, cluster._shared, cluster._common = self._plan_sharing()
+        cluster._opened, cluster._shared, cluster._common = opened, shared, common
         # It fills these when it closes.
         self.private_entries, self.read_only_paths = cluster._private_entries, cluster._read_only_paths
-        cluster._has_fixed_homes = bool(self.needed & {DISK_JOURNAL, FIXED_HOMES})
-        if cluster._has_fixed_homes or self.has_short_homes:
-            cluster._short_homes = _choose_short_homes(cluster._shared)
-        if cluster._has_fixed_homes and cluster._short_homes != FIXED_HOMES_PATH:
-            raise SetupError("crash images need a private /run on each node; share only existing paths in it")
+        cluster._has_fixed_homes, cluster._short_homes = has_fixed_homes, short_homes
         cluster._has_client_program = bool(self.client_words)
         try:
             await cluster._boot(self.services)
@@ -377,7 +380,7 @@ def start_hub_server() -> HubServer:
 class NetnsCluster(GoroutineHolds, CallWatching):
     """A `Cluster` of network namespaces. It is bound to the event loop on which `Netns.open` created it."""
 
-    def __init__(self, nodes: Sequence[str], directory: Path, *, disks: bool) -> None:
+    def __init__(self, nodes: Sequence[str], directory: Path, network: str, *, disks: bool) -> None:
         super().__init__(nodes, directory)
         self.capabilities = (
             CAPABILITIES
@@ -385,7 +388,9 @@ class NetnsCluster(GoroutineHolds, CallWatching):
             | RESET_CAPABILITIES
             | (DISK_CAPABILITIES if disks else frozenset())
         )
-        self._address_book = AddressBook(self.nodes, self._directory / "hosts")
+        self._network: str | None = network
+        """The prefix of its addresses, which `dial_guard` forbids until the cluster closes."""
+        self._address_book = AddressBook(self.nodes, self._directory / "hosts", network)
         self._helper: subprocess.Popen[bytes] | ForkedHub | None = None
         self._transports: WeakSet[asyncio.Transport] = WeakSet()
         self._tell: Callable[[str], None] = lambda line: None
@@ -424,7 +429,6 @@ class NetnsCluster(GoroutineHolds, CallWatching):
             for path in (path for path, is_published in self._common.items() if is_published):
                 self._published[path] = PublishedDirectory(path, _build_hub_environment())
             self._helper = self._start_hub_process(fds)
-            dial_guard.forbid_connections(NETWORK)
         except OSError as error:
             raise SetupError(f"the netns world cannot be made in {self._directory}: {error}") from error
         finally:
@@ -691,8 +695,10 @@ class NetnsCluster(GoroutineHolds, CallWatching):
         if self._hub is not None:
             self._hub.close()
             self._hub = None
+        if self._network is not None:
+            dial_guard.allow_connections(self._network)
+            self._network = None
         if self._helper is not None:
-            dial_guard.allow_connections(NETWORK)
             # Once the helper has exited, the kernel has killed everything in the world's pid namespace.
             await _await_exit(self._helper)
             self._helper = None

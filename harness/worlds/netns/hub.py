@@ -12,7 +12,7 @@ The process tree is:
 
 The outer process creates the user, network, mount, pid, uts and ipc namespaces, and then only waits. Its exit
 proves that the kernel has killed everything below it. The hub has a bridge with one port per node, and the
-address 198.18.0.254 on the bridge itself. Cuts apply only to forwarded packets, so sockets that are created
+address 198.18.x.254 on the bridge itself. Cuts apply only to forwarded packets, so sockets that are created
 in the hub reach every node, and no cut affects a client.
 
 Nothing outlives the harness. PR_SET_PDEATHSIG kills the outer process with the harness's thread, and pid 1
@@ -66,7 +66,8 @@ if TYPE_CHECKING:
 
     from splitbrain.harness.worlds.links.bridge import Bridge
 
-HUB_ADDRESS = "198.18.0.254"
+_HUB = 254
+"""The last number of the hub's address."""
 _CLIENTS = 252
 """The number of the last possible node, whose place the clients take if their calls are watched."""
 PREFIX_LENGTH = 24
@@ -200,23 +201,28 @@ def create_nodes_and_hub(parent: int, nodes: Sequence[NodeSpec], hosts: str | No
         files = FileCopy(nodes[0].get("opened", ()), nodes[0].get("named", ()), sockets)
     hub = Hub(nodes, files, hosts)
     if hosts is not None:
-        _start_name_server(Path(hosts))
+        _start_name_server(Path(hosts), hub.address)
     return hub
 
 
-def _mount_host_names(files: Layer, hosts: str | None) -> None:
+def _make_address(node: NodeSpec, number: int) -> str:
+    """Return the address in the node's network that ends in `number`."""
+    return f"{node['address'].rpartition('.')[0]}.{number}"
+
+
+def _mount_host_names(files: Layer, hosts: str | None, name_server: str) -> None:
     with files.visit():
         if hosts is not None and os.path.exists("/etc/hosts"):
             with _convert_os_errors("mount a file of host names"):
                 linux.mount(hosts, "/etc/hosts", None, linux.MS_BIND)
         with _convert_os_errors("mount a resolver configuration"):
-            resolver.mount_configuration(HUB_ADDRESS)
+            resolver.mount_configuration(name_server)
 
 
-def _start_name_server(hosts: Path) -> None:
+def _start_name_server(hosts: Path, address: str) -> None:
     """Serve in a separate process, so that no request to the hub delays a lookup."""
     with _convert_os_errors("start a name server"), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
-        sock.bind((HUB_ADDRESS, resolver.PORT))
+        sock.bind((address, resolver.PORT))
         if os.fork() == 0:
             try:
                 _close_fds_except(sock.fileno())
@@ -379,12 +385,12 @@ def _close_fds_except(*keep: int) -> None:
         first = fd + 1
 
 
-def _create_bridge_and_veth_pairs(pids: Sequence[int], addresses: Sequence[str]) -> None:
-    """Create the bridge, and a veth pair from it to the network namespace of each process."""
+def _create_bridge_and_veth_pairs(pids: Sequence[int], addresses: Sequence[str], own: str) -> None:
+    """Create the bridge with the address `own`, and a veth pair from it to each process's network."""
     try:
         with _open_netlink() as hub:
             hub.link("add", ifname="br0", kind="bridge", address=_make_mac_address(0xFFFE), state="up")
-            hub.addr("add", index=socket.if_nametoindex("br0"), address=HUB_ADDRESS, prefixlen=PREFIX_LENGTH)
+            hub.addr("add", index=socket.if_nametoindex("br0"), address=own, prefixlen=PREFIX_LENGTH)
             hub.link("set", index=socket.if_nametoindex("lo"), state="up")  # for the clients' DNS queries
         for i, (pid, address) in enumerate(zip(pids, addresses, strict=True)):
             _attach_to_bridge(i, pid, address)
@@ -465,7 +471,8 @@ class Hub:
     def __init__(self, nodes: Sequence[NodeSpec], files: FileCopy, hosts: str | None) -> None:
         self._first_node, self._files, self._hosts_file = nodes[0], files, hosts
         self._client_files: Layer | None = None
-        _mount_host_names(files, hosts)
+        self.address = _make_address(nodes[0], _HUB)
+        _mount_host_names(files, hosts, self.address)
         with _convert_os_errors("mount a temporary directory for the nodes"):
             if _has_propagating_disks(nodes[0]):
                 real = os.path.dirname(nodes[0]["directory"])
@@ -481,7 +488,7 @@ class Hub:
                 if error := json.loads(os.read(ready_read, 4096)):
                     raise OSError(*error)
             os.close(ready_read)
-        _create_bridge_and_veth_pairs([pid for pid, _ in started], [node["address"] for node in nodes])
+        _create_bridge_and_veth_pairs(self._pids, [node["address"] for node in nodes], self.address)
         self.bridge = _install_bridge_rules(len(nodes))
         self._networks = [f"/proc/{pid}/ns/net" for pid, _ in started]
         self._client_network = "/proc/self/ns/net"
@@ -498,7 +505,7 @@ class Hub:
                 _close_fds_except()
                 while True:
                     signal.pause()
-        _attach_to_bridge(_CLIENTS, pid, f"198.18.0.{_CLIENTS + 1}")
+        _attach_to_bridge(_CLIENTS, pid, _make_address(self._first_node, _CLIENTS + 1))
         self._client_network = f"/proc/{pid}/ns/net"
         self.bridge.watch_calls(names, [BridgePort(_format_port_name(_CLIENTS), _make_mac_address(_CLIENTS))])
 
@@ -537,7 +544,7 @@ class Hub:
         self._refresh_files()
         if self._client_files is None:
             self._client_files = self._files.create_client_layer()
-            _mount_host_names(self._client_files, self._hosts_file)
+            _mount_host_names(self._client_files, self._hosts_file, self.address)
         actions = [
             (os.POSIX_SPAWN_DUP2, log, 1),
             (os.POSIX_SPAWN_DUP2, log, 2),

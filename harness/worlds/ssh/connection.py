@@ -17,6 +17,7 @@ from typing import Any, NoReturn
 
 from splitbrain.harness import limits
 from splitbrain.harness.worlds import SetupError
+from splitbrain.harness.worlds.real import interception
 from splitbrain.harness.worlds.ssh import known_hosts
 from splitbrain.harness.worlds.ssh.host import Host
 
@@ -231,7 +232,8 @@ class SshConnection:
             return channel
         # A name may resolve to several machines, so reconnect to the same address.
         there = self.peer if host is self.host and self.peer is not None else host.hostname
-        sock = socket.create_connection((there, host.port), timeout=self._connect_timeout)
+        with interception.exempt_thread():
+            sock = socket.create_connection((there, host.port), timeout=self._connect_timeout)
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if host is self.host:
             self.peer = sock.getpeername()[0]
