@@ -205,6 +205,8 @@ class _ActionReader:
         }
         if given.next:
             self._built_in.append("cursor")
+        self._check_path(given.value or "", f"{key}.value")
+        self._check_path(given.next or "", f"{key}.next")
         action: Action
         if given.request is not None:
             action = self._read_request(given.request, given, common)
@@ -239,8 +241,6 @@ class _ActionReader:
                 what = "only the last action has a result" if self._role.has_result else "it has no result"
                 remedy = 'to use a value in a later action, write save = { NAME = "path" }'
                 raise fail(f"{key}.{name}", f"{what}; {remedy}")
-        if given.value and given.value.startswith(PATTERN):
-            raise fail(f"{key}.value", "a pattern is only for `save`; let a `command` print the value")
         return forms[0]
 
     def _read_service(self, name: str | None) -> str | None:
@@ -270,15 +270,20 @@ class _ActionReader:
                 raise self._reader.fail(key, f"{name!r} is no name; use letters, digits, - and _")
             if name in (*self._built_in, *_PROTOCOL_FIELDS, "cursor"):
                 raise self._reader.fail(key, f"{{{name}}} is taken; choose another name")
-            if path.startswith(PATTERN):
-                self._check_pattern(path.removeprefix(PATTERN), f"{key}.{name}")
-            elif path.endswith("?") or path.strip() in (HEADER, COOKIE):
+            self._check_path(path, f"{key}.{name}")
+            if not path.startswith(PATTERN) and (path.endswith("?") or path.strip() in (HEADER, COOKIE)):
                 remedy = f'give a path such as "data.id", "{HEADER}NAME", "{COOKIE}NAME", or "." for all'
                 raise self._reader.fail(f"{key}.{name}", f"{path!r} names no value; {remedy}")
         text = str(self._reader.content) if save else ""
         return {name: Saved(path, is_saved_secret(name, path, text)) for name, path in save.items()}
 
-    def _check_pattern(self, pattern: str, key: str) -> None:
+    def _check_path(self, path: str, key: str) -> None:
+        self._check_placeholders(path, key)
+        if not path.startswith(PATTERN):
+            return
+        pattern = path.removeprefix(PATTERN)
+        if any(match[3] == "|raw" for match in list_placeholders(pattern)):
+            raise self._reader.fail(key, "a value in a pattern is always escaped; remove |raw")
         try:
             groups = re.compile(pattern).groups
         except (re.error, OverflowError, RecursionError) as error:

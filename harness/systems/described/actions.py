@@ -72,6 +72,12 @@ class Action:
         return name in self.placeholders
 
     @cached_property
+    def reading_placeholders(self) -> frozenset[str]:
+        """The names of the values with which its response is read."""
+        paths = (one.path for one in self.save.values())
+        return _find_names([self.value or "", self.next or "", str(self.equals), *paths])
+
+    @cached_property
     def required(self) -> frozenset[str]:
         """The placeholders without whose values it cannot be sent."""
         return _find_names(self._list_required_templates())

@@ -27,7 +27,7 @@ from splitbrain.harness.systems.described.forms import (
     compute_redirect_form,
     has_error_words,
 )
-from splitbrain.harness.systems.described.responses import Reply, UnexpectedResponse, split_path
+from splitbrain.harness.systems.described.responses import Reply, UnexpectedResponse
 from splitbrain.harness.systems.support.responses import LENGTH_MAX, note_response, take_response
 
 SAMPLES_MAX = 8
@@ -72,7 +72,7 @@ class Doubts:
         action, text = reply.action, reply.response.text()
         is_acknowledgement = values is not None and (not is_query(action) or bool(reply.response.target))
         if text.startswith("{") and not (reply.rule and reply.rule.text):
-            form = compute_form(text, "", split_path(action.value))
+            form = compute_form(text, "", reply.list_steps(action.value))
             is_check = values is None
             if form.reports_error or (
                 is_check and not self._forms.admit_result(action.place, form, is_empty=False)
@@ -218,4 +218,4 @@ def _compute_result_form(reply: Reply, key: str) -> Form:
     """Return the form around a result. It is empty if the file leaves no doubt about the meaning."""
     if reply.rule is None or reply.meaning != "ok" or reply.rule.text or reply.response.status >= 300:
         return Form()
-    return compute_form(reply.response.text(), key, split_path(reply.action.value))
+    return compute_form(reply.response.text(), key, reply.list_steps(reply.action.value))

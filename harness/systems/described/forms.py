@@ -131,7 +131,7 @@ class _FieldWalk:
                 self.visit(item, path[1:], prefix, depth + 1, is_on_path=is_on_path and not number)
         else:
             if path and not (isinstance(body, dict) and path[0] in body):
-                self._traits.add(Trait("absent", path[0]))
+                self._traits.add(Trait("absent", _mask_key(path[0], self._key)))
             if isinstance(body, dict):
                 self._visit_object(body, path, prefix, depth, is_on_path=is_on_path)
             elif body is not None:

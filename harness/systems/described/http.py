@@ -29,10 +29,10 @@ from splitbrain.harness.systems.described.performer import Performer, Values, fi
 from splitbrain.harness.systems.described.responses import (
     HEADER,
     MISSING,
+    TEXT_PREFIXES,
     Reply,
     UnexpectedResponse,
     follow_path,
-    split_path,
     split_rows,
 )
 from splitbrain.harness.systems.described.traffic import ARGUMENTS
@@ -358,16 +358,16 @@ def _find_next_page(reply: Reply) -> str | None:
             raise SetupError(
                 f'{action.place}: the response is one page of a longer listing; add next = "{HEADER}{name}"'
             )
-    elif action.next.startswith(HEADER):
-        following = headers.get(action.next.removeprefix(HEADER).strip().lower())
+    elif action.next.startswith(TEXT_PREFIXES):
+        following = next(map(reply.unescape, reply.find_texts(action.next)), None)
     else:
         try:
-            following = follow_path(body, split_path(action.next))
+            following = follow_path(body, reply.list_steps(action.next))
         except (LookupError, TypeError, ValueError):
             following = None
     if following and following != "0":
         return str(following)
-    if pages.has_more_items(body, split_path(action.value)) and not _has_lines(reply):
+    if pages.has_more_items(body, reply.list_steps(action.value)) and not _has_lines(reply):
         raise SetupError(f"{action.place}: the response is one page of a longer listing; {_PAGING_REMEDY}")
     return None
 

@@ -15,7 +15,7 @@ from splitbrain.harness.systems.described.base import DescribedPart
 from splitbrain.harness.systems.described.description import Description
 from splitbrain.harness.systems.described.performer import list_hosts
 from splitbrain.harness.systems.described.responses import MISSING
-from splitbrain.harness.systems.described.templates import fill_placeholders, format_value, list_placeholders
+from splitbrain.harness.systems.described.templates import format_value
 from splitbrain.harness.systems.support.queries import use_client
 from splitbrain.harness.systems.system import LEADER_SECONDS
 from splitbrain.harness.waiting import require
@@ -90,12 +90,11 @@ class WithLeader(DescribedPart):
 
     async def _ask(self, cluster: Cluster, options: Options, host: str) -> tuple[list[str], str]:
         """Return the nodes that the host's answer names, and that answer."""
-        values: dict[str, object] = {}
         if not cluster.is_process_running(host):  # a command might still find its old state on the disk
             raise Refused(f"{host} is not running")
         async with use_client(self.open_performer(cluster, options)) as performer:
             reply = await performer.run_in_turn(
-                self._lookup, values, lambda action, known: performer.send(action, host, known)
+                self._lookup, {}, lambda action, known: performer.send(action, host, known)
             )
         if reply.meaning != "ok":
             raise reply.refuse()
@@ -103,9 +102,5 @@ class WithLeader(DescribedPart):
         text, expected = format_value(value), reply.action.equals
         if expected is None and value is not True:
             return list_named_nodes(cluster, text), text
-        if isinstance(expected, str) and (used := list_placeholders(expected)):
-            known = {**performer.context.list_values(host), **values}
-            if all(match[2] in known for match in used):  # otherwise the braces are part of the text
-                expected = fill_placeholders(expected, known)
-        claims = expected is None or value == expected or text == format_value(expected)
+        claims = expected is None or reply.is_expected(value)
         return [host] * (claims and host in cluster.nodes), text

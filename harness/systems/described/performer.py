@@ -224,7 +224,7 @@ class Performer:
         except KeyError as error:
             raise SetupError(f"{action.place}: {{{error.args[0]}}} has no value yet") from None
         rule = _find_rule(action, response) or (implied and Rule(response.status, "", implied))
-        return Reply(action, host, response, rule)
+        return Reply(action, host, response, rule, dict(known))
 
     async def run_command(self, command: Command, node: str) -> Response:
         """Run a command, and return its response without reading it."""
@@ -236,7 +236,8 @@ class Performer:
         known = {**self.context.saved, "node": host, **values}
         if action.port is not None:
             known["port"] = action.port
-        return known if action.placeholders <= known.keys() else {**self.context.list_values(host), **known}
+        needed = action.placeholders | action.reading_placeholders
+        return known if needed <= known.keys() else {**self.context.list_values(host), **known}
 
     def find_host(self, action: Action, node: str) -> str:
         """Return the node, or else the replica of the action's `service` that should get the action."""
@@ -253,7 +254,7 @@ class Performer:
         action = reply.action
         try:
             for name in action.save if reply.meaning == "ok" else ():
-                values[name] = value = reply.extract_saved_value(name)
+                values[name] = reply.values[name] = value = reply.extract_saved_value(name)
                 action.credentials.add(value, is_secret=action.save[name].is_secret)
                 if action.is_shared:
                     self.context.saved[name] = value

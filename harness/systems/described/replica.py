@@ -169,7 +169,7 @@ class Replica:
         if last.value is None and last.equals is None and not isinstance(last, Call):
             return ""
         value = reply.extract_value()
-        if (value is not False and value is not MISSING) if last.equals is None else value == last.equals:
+        if (value is not False and value is not MISSING) if last.equals is None else reply.is_expected(value):
             return ""
         found = "missing" if value is MISSING else last.credentials.hide(format_value(value), 200)
         return f"{last.place}: the value is {found}"

@@ -1,6 +1,7 @@
 """The response to an action of any form, and the values in it.
 
-In HTML, a value that a pattern saves has its references, such as `&amp;`, decoded.
+`value`, `next` and `save` take the same paths, with placeholders. In HTML, a value that a pattern finds has
+its references, such as `&amp;`, decoded.
 """
 
 from __future__ import annotations
@@ -8,7 +9,7 @@ from __future__ import annotations
 import base64
 import html
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
@@ -18,15 +19,16 @@ from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.described.actions import Action, Call, Command, Meaning, Request, Rule
 from splitbrain.harness.systems.described.credentials import Credentials, hide_possible_tokens
 from splitbrain.harness.systems.described.redirects import hide_parameters, remove_return_links
-from splitbrain.harness.systems.described.templates import format_value
+from splitbrain.harness.systems.described.templates import fill_placeholders, format_value
 from splitbrain.harness.systems.support.responses import summarize_response
 
 MISSING = object()
 """The value of a response that lacks a path which ends with "?"."""
 HEADER, COOKIE = "header:", "cookie:"
-"""The prefixes of the paths of `save` that do not refer to the body."""
+"""The prefixes of the paths that do not refer to the body."""
 PATTERN = "regex:"
-"""The prefix of a regular expression in `save`."""
+"""The prefix of a path that is a regular expression."""
+TEXT_PREFIXES = (HEADER, COOKIE, PATTERN)
 
 _SHOWN_MAX = 200
 _OUTPUT_MAX = 600
@@ -84,6 +86,8 @@ class Reply:
     response: Response
     rule: Rule | None
     """None if the file does not list the response."""
+    values: dict[str, object] = field(default_factory=dict)
+    """The values of the action's placeholders, and those that it has saved."""
 
     @property
     def credentials(self) -> Credentials:
@@ -126,6 +130,22 @@ class Reply:
         """Return the error for a response that means that the action had no effect."""
         return Refused(self.describe(), status=self.response.status)
 
+    def fill(self, text: str, encode: Callable[[str], str] = str) -> str:
+        """Return the text with its placeholders filled. If one has no value, the braces are plain text."""
+        try:
+            return fill_placeholders(text, self.values, encode)
+        except KeyError:
+            return text
+
+    def list_steps(self, path: str | None) -> list[str]:
+        """Return the steps of a path into JSON. A placeholder's value is one step, even if it has dots."""
+        return [*map(self.fill, split_path(path))]
+
+    def is_expected(self, value: object) -> bool:
+        """Return whether a result is the action's `equals`, or has the same text."""
+        text = self.fill(format_value(self.action.equals))
+        return value is not MISSING and (value == self.action.equals or format_value(value) == text)
+
     def extract_value(self) -> Any:
         """Return the value that the action's `value` selects, or `MISSING`. Raises UnexpectedResponse."""
         response = self.response
@@ -136,15 +156,25 @@ class Reply:
                 raise self.doubt(f"it printed only an error: {why}; silence that if it is harmless")
             if not self.action.value or self.action.value.endswith("?"):
                 return MISSING
-        value = self._select(self.action.value or "")
+        path = self.action.value or ""
+        if not path.startswith(TEXT_PREFIXES):
+            return self._decode_result(self._select(path))
+        found = self.find_texts(path)
+        if not found and (path.startswith(PATTERN) or not path.endswith("?")):
+            raise self._describe_absence(path, "`value`")
+        return self._decode_result(self.unescape(found[0])) if found and found[0] else MISSING
+
+    def _decode_result(self, value: Any) -> Any:
         try:
             return _decode(value, self.action.decode)
         except (ValueError, msgspec.DecodeError):
             raise self.doubt(f"cannot decode {self.describe_value(value)}") from None
 
     def extract_rows(self) -> Any:
-        """Like `extract_value`, but a path that begins with "*." also takes the objects of JSON lines."""
+        """Like `extract_value`, but a pattern takes all its matches, and "*." also takes JSON lines."""
         path = self.action.value or ""
+        if path.startswith(PATTERN) and self.response.text():
+            return self._decode_result([self.unescape(one) for one in self.find_texts(path) if one])
         try:
             return self.extract_value()
         except UnexpectedResponse:
@@ -160,35 +190,46 @@ class Reply:
 
     def extract_saved_value(self, name: str) -> Any:
         """Return the value that the action saves under a name. Raises UnexpectedResponse."""
-        path, headers = self.action.save[name].path, self.response.headers
-        if path.startswith(PATTERN):
-            return self._search(path.removeprefix(PATTERN), name)
-        if path.startswith(HEADER):
-            value, others = headers.get(path.removeprefix(HEADER).strip().lower()), [*headers]
-        elif path.startswith(COOKIE):
-            # The client joins repeated headers with commas, which a cookie's value cannot have.
-            cookies = dict(re.findall(r"(?:^|, )([^\s=;,]+)=([^;,]*)", headers.get("set-cookie", "")))
-            value, others = cookies.get(path.removeprefix(COOKIE).strip()), [*cookies]
-        else:
-            value = self._select(path, "correct the path") if split_path(path) else self.read_whole_body()
-            if value is None or value == "":
-                raise self.doubt(f"there is nothing to save as {{{name}}} in {self.describe()}")
-            return value
-        if not value:
-            raise self.doubt(f"the response has no `{path}`, but {', '.join(others) or 'none'}")
+        path, is_secret = self.action.save[name].path, self.action.save[name].is_secret
+        if path.startswith(TEXT_PREFIXES):
+            if not (found := next(iter(self.find_texts(path)), "")):
+                raise self._describe_absence(path, f"{{{name}}}")
+            self.credentials.add(found, is_secret=is_secret)  # later pages escape it in the same way
+            return self.unescape(found) if path.startswith(PATTERN) else found
+        value = self._select(path, "correct the path") if split_path(path) else self.read_whole_body()
+        if value is None or value == "":
+            raise self.doubt(f"there is nothing to save as {{{name}}} in {self.describe()}")
         return value
 
-    def _search(self, pattern: str, name: str) -> str:
-        """Return the group of the pattern's first match in the body, or the whole match if it has none."""
-        match = re.search(pattern, self.read_whole_body().replace("\r\n", "\n"), re.MULTILINE)
-        if match is None or not (found := match[match.re.groups]):
-            raise self.doubt(f"the pattern of {{{name}}} finds nothing in {self.describe()}")
-        if re.search("html|xml", self.response.headers.get("content-type", "").lower()):
-            # Later pages escape the value in the same way.
-            self.credentials.add(found, is_secret=self.action.save[name].is_secret)
-            # Without a semicolon, "&copy=1" is a parameter of a link.
-            return re.sub(r"&#?\w+;", lambda reference: html.unescape(reference[0]), found)
-        return found
+    def find_texts(self, path: str) -> list[str]:
+        """Return the header or cookie at a path, or each match of its pattern, or that match's group."""
+        if path.startswith(PATTERN):
+            pattern = self.fill(path.removeprefix(PATTERN), re.escape)
+            matches = re.finditer(pattern, self.read_whole_body().replace("\r\n", "\n"), re.MULTILINE)
+            return [match[match.re.groups] or "" for match in matches]
+        name = self.fill(path.partition(":")[2].removesuffix("?").strip())
+        found = self._list_fields(path).get(name.lower() if path.startswith(HEADER) else name)
+        return [found] if found else []
+
+    def _list_fields(self, path: str) -> Mapping[str, str]:
+        """Return the headers or the cookies, whichever the path refers to."""
+        headers = self.response.headers
+        if path.startswith(HEADER):
+            return headers
+        # The client joins repeated headers with commas, which a cookie's value cannot have.
+        return dict(re.findall(r"(?:^|, )([^\s=;,]+)=([^;,]*)", headers.get("set-cookie", "")))
+
+    def _describe_absence(self, path: str, owner: str) -> UnexpectedResponse:
+        if path.startswith(PATTERN):
+            return self.doubt(f"the pattern of {owner} finds nothing in {self.describe()}")
+        return self.doubt(f"the response has no `{path}`, but {', '.join(self._list_fields(path)) or 'none'}")
+
+    def unescape(self, text: str) -> str:
+        """Decode the character references in a part of the body, if that is HTML or XML."""
+        if not re.search("html|xml", self.response.headers.get("content-type", "").lower()):
+            return text
+        # Without a semicolon, "&copy=1" is a parameter of a link.
+        return re.sub(r"&#?\w+;", lambda reference: html.unescape(reference[0]), text)
 
     def read_whole_body(self) -> str:
         """Return the body as text, without the quotes of a JSON string. A call without a `value` has none."""
@@ -202,13 +243,14 @@ class Reply:
             body = msgspec.json.decode(self.response.body)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
             if path:
-                advice = f"; `save` takes a part of a text with '{PATTERN}PATTERN'" if remedy else ""
-                raise self.doubt(f"not JSON: {self.describe()}{advice}") from None
+                advice = f"take a part of a text with '{PATTERN}PATTERN'"
+                raise self.doubt(f"not JSON: {self.describe()}; {advice}") from None
             body = self.response.text()
         try:
-            return follow_path(body, split_path(path))
+            return follow_path(body, self.list_steps(path))
         except UnexpectedResponse as error:
-            raise self.doubt(f"{error} in {self.describe()}; correct the path `{path}`") from error
+            why = self.credentials.hide(str(error))
+            raise self.doubt(f"{why} in {self.describe()}; correct the path `{path}`") from error
         except (LookupError, TypeError, ValueError):
             if path.endswith("?") and not remedy:
                 return MISSING
@@ -217,7 +259,10 @@ class Reply:
 
 
 def split_path(path: str | None) -> list[str]:
-    return [step for step in (path or "").removesuffix("?").split(".") if step]
+    """Return the steps of a path into JSON. A pattern, a header or a cookie has none."""
+    if not path or path.startswith(TEXT_PREFIXES):
+        return []
+    return [step for step in path.removesuffix("?").split(".") if step]
 
 
 def follow_path(value: Any, steps: Sequence[str]) -> Any:

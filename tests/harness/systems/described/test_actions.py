@@ -6,7 +6,9 @@ import json
 import re
 import subprocess
 import threading
+from dataclasses import replace
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from types import SimpleNamespace
 
 import pytest
 from hypothesis import given
@@ -129,7 +131,10 @@ def operation(*actions):
             "save.a: the pattern is no regular expression",
         ),
         ('setup = { command = "x", save = { a = "regex:(a)(b)" } }', "needs one group"),
-        ('version = { command = "x", value = "regex:a" }', "a pattern is only for `save`"),
+        ('version = { command = "x", value = "regex:(" }', "value: the pattern is no regular expression"),
+        ('version = { command = "x", value = "{key}" }', "value: no placeholder {key}"),
+        ('version = { command = "x", value = "regex:{node|raw}" }', "remove |raw"),
+        ('setup = { command = "x", save = { a = "{kye}" } }', "save.a: no placeholder {kye}"),
         ('version = { command = "x", login = true }', "it is only for the top-level `setup`"),
         ('login = "x"', "login: no such key; add login = true"),
         (LOGIN + "http.logged_out = 401", "http.logged_out: add login = true"),
@@ -707,3 +712,62 @@ def test_rows_calls_and_a_programs_own_functions_mix_with_the_same_keys(load, ma
     ]
     assert (results, program.calls) == ([None, 5, None], [("get", {"key": "a_b"}), "a_b"])
     assert machine.requests == [("/a_b/5", None)]
+
+
+def test_a_program_says_not_the_leader_with_a_status_that_the_file_lists(load, machine, monkeypatch):
+    asked = []
+
+    async def open_client(command, cluster, node):
+        async def respond(function, fields):
+            asked.append(node)
+            return {"type": "ok", "value": 5} if node == "b" else {"type": "fail", "status": 421}
+
+        return SimpleNamespace(call=respond, close=lambda: asyncio.sleep(0))
+
+    monkeypatch.setattr(client_program, "open_client", open_client)
+    system = load('http.read = { call = "read", redirect = 421 }')
+    assert call(system, machine, "read", "k", options=replace(OPTIONS, client=["program"])) == 5
+    assert asked == ["a", "b"]
+
+
+# --- Paths
+
+
+@pytest.mark.parametrize(
+    ("path", "response"),
+    [
+        ("{key}", (200, '{"a": "1", "a.b": "12"}')),
+        ("{node}.item-{key}", (200, '{"a": {"item-a.b": "12"}}')),
+        ("regex:^{key}=(.*)", (200, "axb=1\na.b=12\n")),
+        ("header:X-{key}", (200, "{}", ("x-a.b", "12"))),
+        ("cookie:{key}", (200, "{}", ("Set-Cookie", "a.b=12; Path=/"))),
+    ],
+)
+def test_value_save_and_next_take_the_same_paths(load, machine, path, response):
+    machine.responses["/a.b"] = [response]
+    system = load(f"http.read = {{ request = 'GET /{{key}}', value = '{path}', decode = ['json'] }}")
+    assert call(system, machine, "read", "a.b") == 12
+
+    saving = f"{{ request = 'GET /{{key}}', save = {{ found = '{path}' }} }}"
+    assert call(load(f"http.read = [{saving}, 'echo {{found}}']"), machine, "read", "a.b") == 12
+
+    machine.responses |= {"/a.b?": [response], "/a.b?12": [(200, "{}")]}
+    machine.requests.clear()
+    following = path.replace("{key}", "{prefix}")
+    table = f"request = 'GET /{{prefix}}?{{cursor}}', value = 'regex:row (.)', next = '{following}'"
+    call(load(f"http.scan = {{ {table} }}"), machine, "scan", "a.b")
+    assert [path for path, _ in machine.requests] == ["/a.b?", "/a.b?12"]
+
+
+def test_a_pattern_must_match_but_its_group_may_be_empty(load, machine):
+    system = load("http.read = { request = 'GET /{key}', value = 'regex:{key}=(.*)' }")
+    machine.responses["/k"] = [(200, "k="), (200, "try later")]
+    assert call(system, machine, "read", "k") is None
+    with pytest.raises(Indeterminate, match="the pattern of `value` finds nothing in 200 try later"):
+        call(system, machine, "read", "k")
+
+
+def test_a_listing_has_every_match_of_its_pattern(load, machine):
+    system = load("http.scan = { request = 'GET /{prefix}', value = 'regex:<li>(.+?)<', decode = ['json'] }")
+    machine.responses["/p"] = [(200, "<ul><li>1</li><li>2</li></ul>")]
+    assert [*call(system, machine, "scan", "p").values()] == [1, 2]

@@ -196,3 +196,18 @@ def test_a_mistake_is_refused_with_its_place(tmp_path, text, message):
     (tmp_path / "s.toml").write_text(text)
     with pytest.raises(InvalidSystemFile, match=message):
         read_description(str(tmp_path / "s.toml"))
+
+
+READY = 'ready = { command = "echo up: %s", value = "regex:up: (.+)", equals = "{node}" }'
+
+
+def test_ready_fills_the_placeholders_of_equals(play):
+    async def list_running(system, cluster):
+        return [*filter(cluster.is_process_running, cluster.nodes)]
+
+    assert play(READY % "{node}", list_running) == [*OPTIONS.nodes]
+
+
+def test_a_node_with_another_value_than_equals_is_not_ready(play):
+    with pytest.raises(SetupError, match="the value is other"):
+        play(READY % "other")
