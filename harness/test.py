@@ -584,7 +584,7 @@ class Test:
         if self.options.client or hasattr(self.system, "called_functions"):
             track_written_keys(cluster, client)
         return (
-            KeyPrefixClient(f"splitbrain/{cluster.run_name}/", client)
+            KeyPrefixClient(self.options.key_separator.join(["splitbrain", cluster.run_name, ""]), client)
             if isinstance(cluster, ClusterOfExistingNodes)
             else client
         )

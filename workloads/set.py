@@ -36,7 +36,6 @@ from splitbrain.workloads._settled import (
     read_until_nodes_agree,
 )
 
-PREFIX = "set/"
 ADDS_PER_READ = 15
 
 
@@ -75,7 +74,8 @@ class Set(Workload):
         return Operation("read")
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
-        return SetClient(await test.open_system_client(cluster, node, "write", "scan"))
+        client = await test.open_system_client(cluster, node, "write", "scan")
+        return SetClient(client, test.options.key_separator)
 
     def list_requirements(self, test: Test) -> Sequence[Requirement]:
         is_strict = test.promise is None or (test.promise.is_unconditional and test.requires_fresh_reads)
@@ -120,16 +120,17 @@ def _generate_operations() -> Iterator[Operation]:
 class SetClient:
     """The client of the `set` workload. It executes each operation by calling the system's client."""
 
-    def __init__(self, kv: KV) -> None:
+    def __init__(self, kv: KV, separator: str = "/") -> None:
         self._kv = kv
+        self._prefix = f"set{separator}"
 
     async def invoke(self, operation: Operation) -> Any:
         match operation.f:
             case "add":
-                await self._kv.write(f"{PREFIX}{operation.value}", operation.value)
+                await self._kv.write(f"{self._prefix}{operation.value}", operation.value)
                 return operation.value
             case "read":
-                return _list_elements(await self._kv.scan(PREFIX))
+                return _list_elements(await self._kv.scan(self._prefix))
             case _:
                 raise ValueError(f"no such operation on a set: {operation.f}")
 

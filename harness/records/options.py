@@ -105,6 +105,11 @@ class Options:
         """The hosts that clients connect to. In an application, they need not be among `nodes`."""
         return self.roles.requests_to or self.nodes
 
+    @property
+    def key_separator(self) -> str:
+        """What joins the parts of a key. A client program may put a key into a URL, so it gets no slash."""
+        return "_" if self.client else "/"
+
     def list_replicas(self, name: str) -> tuple[str, ...]:
         """Return the replicas of a service. Any other name stands for itself."""
         return self.roles.services.get(name, (name,))

@@ -151,7 +151,7 @@ def draw_probe_id() -> int:
 
 def make_scratch_key() -> str:
     """Return a key that no workload uses."""
-    return f"splitbrain/{uuid.uuid4().hex[:8]}/scratch"
+    return f"splitbrain_{uuid.uuid4().hex[:8]}_scratch"
 
 
 async def drain_queue(client: Any, queue: str) -> None:

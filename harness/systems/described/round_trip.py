@@ -49,6 +49,21 @@ class _Mismatch(SetupError):
     """A step got a result that the file or the client must have misread."""
 
 
+async def _call_with_note(name: str, method: Callable[..., Awaitable[Any]], *arguments: Any) -> Any:
+    """Call a client's method, and add the request to any error as a note."""
+    try:
+        return await method(*arguments)
+    except BaseException as error:  # a timeout arrives as a cancellation
+        error.add_note(f"{name}({', '.join(map(format_json, arguments))})")
+        raise
+
+
+def _describe_failure(error: Exception) -> str:
+    """Return the error's message, and the request that got it."""
+    requests = getattr(error, "__notes__", []) or getattr(error.__context__, "__notes__", [])
+    return ": ".join([*requests, str(error) or "it does not answer"])
+
+
 async def verify_client(
     system: System,
     cluster: Cluster,
@@ -62,6 +77,8 @@ async def verify_client(
     async def attempt(node: str, methods: Collection[str], step: _Step) -> None:
         async with use_client(await local_reads.open_node_client(system, cluster, options, node)) as client:
             if all(hasattr(client, name) and name not in skipped for name in methods):
+                for name in methods:
+                    setattr(client, name, partial(_call_with_note, name, getattr(client, name)))
                 await step(client)
 
     has_table = isinstance(system, DescribedPart) and bool(system.description.requests)
@@ -100,8 +117,8 @@ class _Steps:
         self._format = partial(format_json, credentials=credentials)
         self._name = name
         self._has_table = has_table
-        self._prefix = f"splitbrain/{uuid.uuid4().hex[:8]}/"
-        self._key = f"{self._prefix}keys/check"
+        self._prefix = f"splitbrain_{uuid.uuid4().hex[:8]}_"
+        self._key = f"{self._prefix}keys_check"
         self.replicated_key = f"{self._prefix}replicated"
         self._numbers = itertools.count()
 
@@ -138,7 +155,7 @@ class _Steps:
             return step
 
         for method in ("read", "read_local", "scan", "read_counter_value", "dequeue", "delete"):
-            yield method, sample(method, self._make_key() + "/" * (method == "scan"))
+            yield method, sample(method, self._make_key() + "_" * (method == "scan"))
         yield "enqueue dequeue", sample("dequeue", f"{self._prefix}queue")
         yield "cas", sample("cas", self._make_key(), _OTHER, _VALUE)
         key = self._make_key()
@@ -188,16 +205,14 @@ class _Steps:
         message, response = f"`{method}` does not find what {what}", take_response()
         is_misread = False
         if response is not None:
-            await getattr(client, method)(self._make_key() + "/" * (method == "scan"))
+            await getattr(client, method)(self._make_key() + "_" * (method == "scan"))
             is_misread = _mask_keys(take_response() or "") != _mask_keys(response)
         await write(client)
         if is_misread:
             return UnexpectedResponse(f"{self._name}: {message} in the response {response}; {_WHERE}")
         if method in ("read", "scan"):
-            key = self._key.replace("/", "_") if self._has_table else self._key
-            message += f" under the key {key}" + f" with the prefix {key.removesuffix('check')}" * (
-                method == "scan"
-            )
+            message += f" under the key {self._key}"
+            message += f" with the prefix {self._key.removesuffix('check')}" * (method == "scan")
         return Indeterminate(message + f"; the response is {response}" * (response is not None))
 
     async def _read_missing_key(self, client: Any) -> None:
@@ -215,13 +230,13 @@ class _Steps:
         self._require("read", found, None, "list that response under `missing`")
 
     async def _scan_keys(self, client: Any) -> None:
-        if not (found := await client.scan(f"{self._prefix}keys/")):
+        if not (found := await client.scan(f"{self._prefix}keys_")):
             raise await self._explain_absence(client, "scan", "`write` has written", self._write_key)
         self._require("scan", list_scanned_values(found), [_VALUE])
 
     async def _scan_other_prefix(self, name: str, client: Any) -> None:
         with suppress(Refused, Indeterminate):  # a system may know no such directory
-            if _VALUE in list_scanned_values(await client.scan(f"{self._prefix}{name}/")):
+            if _VALUE in list_scanned_values(await client.scan(f"{self._prefix}{name}_")):
                 raise _Mismatch(
                     f"{self._name}: `scan` ignores its prefix: it returned a value for a prefix that no key "
                     "has; it must return only what is stored under keys that start with `prefix`"
@@ -275,7 +290,7 @@ class _Steps:
 
 def _mask_keys(response: str) -> str:
     """Return a response without the keys and numbers that it may repeat. A zero stays, as for a counter."""
-    masked = re.sub(r"splitbrain[\w%/]*", "", response)
+    masked = re.sub(r"splitbrain\w*", "", response)
     return mask_variables(re.sub(r"(?<![\w.])0(?![\w.])", "zero", masked))
 
 
@@ -294,14 +309,14 @@ async def _repeat_until_done(
                 raise
         except UnexpectedResponse as error:
             if loop.time() - plausible > _MISTAKE_SECONDS:
-                raise SetupError(str(error)) from error
+                raise SetupError(_describe_failure(error)) from error
         except (Refused, Indeterminate, OSError) as error:
             plausible = loop.time()
-            note_waiting(f"{node} does not serve: {str(error) or 'it does not answer'}")
+            note_waiting(f"{node} does not serve: {_describe_failure(error)}")
             if isinstance(error, TimeoutError):  # a step has up to four requests, which may all be slow
                 seconds = min(2 * seconds, limits.get_setup_timeout(4 * _ATTEMPT_SECONDS))
             if loop.time() - began > timeout or not is_running_or_restarting(cluster, node):
-                why = str(error) or "it does not answer"
+                why = _describe_failure(error)
                 if limits.is_setting_up() and is_running_or_restarting(cluster, node):
                     why += f"; {limits.SETUP_REMEDY}"
                 raise SetupError(

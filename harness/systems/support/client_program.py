@@ -3,11 +3,10 @@
 docs/reference/client-protocol.md describes the protocol. The functions and their arguments are those of
 `harness.systems.clients`.
 
-Keys may contain slashes, which become underscores if a system file also uses `[http]`. `ping` comes from
-client 0. An `ok` may have an `error` that says that a key was missing, or that a comparison failed. A value
-such as NaN is not JSON. If a system file calls only some of the program's own functions, the others get a
-warning. The workloads `services` and `events` allow a change the time `recovery` to spread. `gossip` and the
-workloads of several datacenters need an adapter.
+`ping` comes from client 0. An `ok` may have an `error` that says that a key was missing, or that a comparison
+failed. A value such as NaN is not JSON. If a system file calls only some of the program's own functions, the
+others get a warning. The workloads `services` and `events` allow a change the time `recovery` to spread.
+`gossip` and the workloads of several datacenters need an adapter.
 
 Rules
 -----

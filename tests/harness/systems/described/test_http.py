@@ -455,3 +455,33 @@ def test_json_lines_are_rows(body, rows):
 def test_broken_json_lines_are_doubted(body):
     with pytest.raises(Indeterminate):
         extract_rows(body, "*.m")
+
+
+def test_a_store_that_names_its_field_after_the_key_needs_no_program(load, servers):
+    stored = {}
+
+    def respond(node, method, path, body):
+        if method == "PUT":
+            stored[path] = int(body)
+        return 200, json.dumps({path[1:]: stored[path]} if path in stored else {})
+
+    servers.respond = respond
+    system = load(WRITE + 'read = { request = "GET /{key}", value = "{key}?" }')
+    asyncio.run(round_trip.verify_client(system, servers, OPTIONS, 30.0))
+    call(system, servers, "write", "r1", 5)
+    assert [call(system, servers, "read", key) for key in ("r1", "r2")] == [5, None]
+
+
+def test_a_failed_round_trip_quotes_its_request(load, servers, monkeypatch):
+    monkeypatch.setattr(round_trip, "format_log_tail", lambda *arguments: "")
+    servers.respond = lambda *request: (503, "busy")
+    with pytest.raises(SetupError, match=r'a did not become ready: write\("splitbrain_\w+", 12\): 503 busy'):
+        asyncio.run(round_trip.verify_client(load(f"fail = 503\n{WRITE}"), servers, OPTIONS, 0))
+
+
+def test_a_round_trip_without_a_response_quotes_its_request(load, servers, monkeypatch):
+    monkeypatch.setattr(round_trip, "format_log_tail", lambda *arguments: "")
+    monkeypatch.setattr(round_trip, "_ATTEMPT_SECONDS", 0.05)
+    servers.connect = lambda *arguments: asyncio.sleep(60)
+    with pytest.raises(SetupError, match=r'read\("splitbrain_\w+"\): it does not answer'):
+        asyncio.run(round_trip.verify_client(load(READ), servers, OPTIONS, 0))

@@ -3,6 +3,7 @@
 import asyncio
 import re
 import sys
+from types import SimpleNamespace
 
 import pytest
 
@@ -14,7 +15,7 @@ from splitbrain.harness.systems.described.reading import InvalidSystemFile
 from splitbrain.harness.systems.described.system import create_system_from_file
 from splitbrain.harness.systems.support import client_program
 from splitbrain.harness.systems.support.keys import KeyPrefixClient
-from splitbrain.workloads.set import SetClient
+from splitbrain.workloads.set import Set, SetClient
 
 PROGRAM = """
 import json, sys
@@ -121,3 +122,19 @@ def test_a_program_that_stores_the_requests_number_is_told_of_operation_id(set_u
 def test_a_mistake_in_the_table_of_requests_is_named(set_up, table, message):
     with pytest.raises(InvalidSystemFile, match=re.escape(message)):
         set_up(f"[lifecycle]\n{table}")
+
+
+def test_a_program_gets_plain_keys_in_the_set_up_and_from_the_workload_set(set_up):
+    async def add_and_list_keys(program):
+        async def open_system_client(*arguments):
+            return program
+
+        options = Options(("n1",), 1, client=("program",))
+        test = SimpleNamespace(options=options, open_system_client=open_system_client)
+        await (await Set().open(test, None, "n1")).invoke(Operation("add", 7))
+        return [*await program.scan("")]
+
+    scan = "{k: data[k] for k in data if k.startswith(prefix)}"
+    keys = set_up(SET, add_and_list_keys, write=WRITE, scan=scan)
+    assert keys[1:] and keys[-1] == "set_7"
+    assert all(re.fullmatch(r"\w+", key) for key in keys)
