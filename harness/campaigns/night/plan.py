@@ -29,6 +29,7 @@ Rules
 3. A file's run that is impossible here stays in the plan, and is reported as skipped with the reason. The
    built-in plan leaves such runs out. A table without `workload` has only those that its system promises.
 4. A fault plan's file is relative to this file. Entries store its text, so resuming needs neither file.
+   Other files are looked for beside this file, and then in the working directory.
 5. Simulated seeds draw the cluster and the read mode, unless `nodes` is set. `reads` fixes the mode.
 6. An option that contradicts a claim's command, such as `--nodes=9`, leaves that claim untested.
 7. No table falls back to the simulator. On a machine without real processes, each must name its world.
@@ -76,7 +77,8 @@ from splitbrain.harness.options import (
     validate,
 )
 from splitbrain.harness.options.fault_plans import describe_with_plan_line, read_plan_text
-from splitbrain.harness.records.spec import Spec
+from splitbrain.harness.records.spec import PROJECT_FIELDS, Spec
+from splitbrain.harness.records.system_files import is_system_file
 from splitbrain.harness.registry import UnknownName
 from splitbrain.harness.simulation.cores import CORES
 from splitbrain.harness.simulation.seeds import SweepPlan
@@ -495,8 +497,28 @@ def _expand_plan_option(key: str, item: Any, directory: Path = Path()) -> list[l
         return [[f"--{key}"] * one for one in items]
     if key == "nemesis":
         items = [directory / os.path.expanduser(one) if is_plan_file(str(one)) else one for one in items]
-    words = [f"--{key}={one}" for one in items]
+    words = [f"--{key}={_locate_files(key, str(one), directory)}" for one in items]
     return [words] if key == "setting" else [[word] for word in words]
+
+
+def _locate_files(key: str, text: str, directory: Path) -> str:
+    """Return an option's value with the paths of those of its files that are in `directory`."""
+
+    def locate(name: str) -> str:
+        path = directory / name
+        exists = os.path.exists if key in PROJECT_FIELDS else os.path.isfile
+        return os.path.normpath(path) if name and directory != Path() and exists(path) else name
+
+    if key == "system" and is_system_file(text):
+        return locate(text)
+    if key in (*PROJECT_FIELDS, "hosts", "image", "tls"):
+        return ",".join(map(locate, text.split(",")))
+    if key in ("client", "agent"):
+        with suppress(ValueError):  # the option's parser reports it
+            program, *arguments = words = shlex.split(text)
+            located = [locate(program) if "/" in program else program, *map(locate, arguments)]
+            return text if located == words else shlex.join(located)
+    return text
 
 
 def build_entry(options: RunOptions | Options, workload: str, seed: int, seeds: int = 1) -> EntryRecord:

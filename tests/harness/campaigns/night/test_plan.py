@@ -232,3 +232,28 @@ def test_the_first_night_begins_with_the_hardest_faults() -> None:
     arranged = order.order_entries(planned, [])
     assert [one.nemesis for one in arranged] == ["all", "partition,kill", "kill", "none"]
     assert not any(one.because for one in arranged)
+
+
+@pytest.mark.parametrize("table", ["runs", "hunts"])
+@pytest.mark.parametrize("written", ["store.toml", "chaos/store.toml"])
+def test_a_file_is_found_beside_the_plan_or_else_in_the_working_directory(
+    table: str, written: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    (directory := Path("chaos")).mkdir()
+    (directory / "store.toml").write_text('command = "sleep 9"\nnodes = 1\npromises = ["register"]')
+    (directory / "client.py").write_text("""print('{"functions": ["read", "write"]}')""")
+    keys = f'system = "{written}"\nworld = "netns"\nclient = "python3 client.py"'
+    made = read(directory, f"[[{table}]]\n{keys}")
+    words = (
+        made.hunts[0].options
+        if made.hunts
+        else [f"--system={made.entries[0].system}", *made.entries[0].options]
+    )
+    assert {"--system=chaos/store.toml", "--client=python3 chaos/client.py"} <= {*words}
+
+
+def test_a_directory_beside_the_plan_does_not_replace_a_built_in_system(tmp_path: Path) -> None:
+    (tmp_path / "proconsul").mkdir()
+    made = read(tmp_path, '[[runs]]\nsystem = "proconsul"\nworld = "sim"\nworkload = "set"')
+    assert [entry.system for entry in made.entries] == ["proconsul"]
