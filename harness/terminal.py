@@ -28,6 +28,12 @@ def make_lines_printable(text: str) -> str:
     return re.sub(r"[^\n\t]+", lambda match: make_printable(match[0]), text)
 
 
+def start_sentence(text: str) -> str:
+    """Capitalize the first word, unless it is a name such as `n1`, `chaos/store.toml` or `etcdctl:`."""
+    is_word = re.match(r"[a-z][a-z'’-]*[,;.]?(?:\s|$)", text)
+    return text[0].upper() + text[1:] if is_word else text
+
+
 def indent_line(line: str, columns: int | None) -> str:
     """Indent a line below its heading. With `columns`, wrap it between words, so that paths stay whole."""
     if columns is None:

@@ -16,6 +16,7 @@ from splitbrain.checkers.evidence.control import WithoutFaults, read_control
 from splitbrain.checkers.service_account import get_service_account
 from splitbrain.harness.faults.timeline import find_last_heal_time_ns, list_cluster_fault_states
 from splitbrain.harness.history import History, Op
+from splitbrain.harness.terminal import start_sentence
 
 DRAWS_MAX = 100
 """For how many operations the recovery waits for one that the workload may no longer generate."""
@@ -191,7 +192,7 @@ class Observed(Requirement):
 
     def check(self, run: ObservedRun) -> Iterator[Finding]:
         if any(op.type == "ok" and self.predicate(op) for _, op in run.iter_completed()):
-            yield Finding("tested", "observation", f"{self.description[:1].upper()}{self.description[1:]}.")
+            yield Finding("tested", "observation", f"{start_sentence(self.description)}.")
         else:
             yield Finding(
                 "missing", "observation", f"It never happened that {self.description}. {RUN_LONGER}"

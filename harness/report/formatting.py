@@ -23,6 +23,7 @@ from splitbrain.harness.store.anomalies import (
 )
 from splitbrain.harness.store.failures import list_all_failures, list_problem_failures
 from splitbrain.harness.store.signatures import list_red_failures
+from splitbrain.harness.terminal import start_sentence
 from splitbrain.harness.verdict import Excuse, Verdict
 
 Tone = Literal["good", "bad", "doubt", "kept"]
@@ -101,10 +102,8 @@ def build_headline(results: Results | None) -> tuple[str, Tone, str]:
         why = why.removeprefix(f"{verdict.checker}: ").removeprefix(f"{verdict.checker}. ")
         if why == f"{verdict.checker}.":  # the summary consisted only of the evidence
             why = ""
-    starts_with_node = any(map(str.isdigit, why.partition(" ")[0])) or any(
-        one.node and why.startswith(one.node) for one in results.problems
-    )
-    return words, tone, why if starts_with_node else why[:1].upper() + why[1:]
+    starts_with_node = any(one.node and why.startswith(one.node) for one in results.problems)
+    return words, tone, why if starts_with_node else start_sentence(why)
 
 
 def has_script_failed(results: Results) -> bool:
@@ -139,7 +138,7 @@ def _format_allowed_anomaly_headline(verdict: Verdict) -> str:
         violation = classify_anomalies(verdict)[0].headline
         return f"{violation}: the system does not promise otherwise"
     kept = " and ".join(map(format_model_name, verdict.models.promised if verdict.models is not None else ()))
-    general = f"{kept[:1].upper()}{kept[1:]} held" if kept else _HEADLINES["allowed"][0]
+    general = start_sentence(f"{kept} held") if kept else _HEADLINES["allowed"][0]
     return _ALLOWED.get(verdict.checker, general)
 
 

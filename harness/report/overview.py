@@ -21,7 +21,6 @@ from splitbrain.harness.report.downtime import (
     list_downtime_after_heals,
     list_stored_downtime,
 )
-from splitbrain.harness.report.expectations import describe_expectation
 from splitbrain.harness.report.fault_spans import list_fault_spans
 from splitbrain.harness.report.fault_table import FaultRow, count_faults, list_fault_rows
 from splitbrain.harness.report.formatting import (
@@ -150,9 +149,9 @@ class Overview:
         reason = (why or f"{headline}. {evidence}".rstrip()).partition("\n")[0]
         if self.run.test is None:
             return [f"why: {reason}"]
-        if results.outcome in FAILED:
-            return [f"promise broken: {describe_expectation(self.run.test, results)}", f"why: {reason}"]
-        status = _STATUSES.get(results.outcome, "promise not verified")
+        if (status := _STATUSES.get(results.outcome)) is None:  # the test's failure has quoted the promise
+            status = "promise broken" if results.outcome in FAILED else "promise not verified"
+            return [status, f"why: {reason}"]
         reason = results.summary if results.outcome == "allowed" else reason  # with the anomaly
         return [f"{status}: {self.run.test.promise}", f"why: {reason}"]
 

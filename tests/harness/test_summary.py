@@ -10,6 +10,7 @@ import pytest
 
 from splitbrain import ROOT
 from splitbrain.harness import store
+from splitbrain.harness.report import story
 from splitbrain.harness.terminal import indent_line
 from tests.support import commands, sessions
 
@@ -81,6 +82,12 @@ def test_the_outcome_and_its_reason_follow_the_failures(tmp_path):
         "Index: store/index.html",
         "Outcome: invalid. set-none: Acknowledged writes were lost.",
     ]
+
+
+def test_a_failed_run_quotes_its_promise_once(tmp_path):
+    output = run(tmp_path, *MEMORY, "--workload=set", "--setting=fault=lose-writes", code=1)
+    (promise,) = re.findall(r"^Expected: (.+)", output, re.MULTILINE)
+    assert output.count(promise[:30]) == 1 and "\n  promise broken\n" in output
 
 
 def test_an_allowed_anomaly_is_the_outcome_of_its_session(tmp_path):
@@ -197,5 +204,8 @@ def test_caught(cluster):
 def test_a_wait_that_timed_out_is_not_told_as_the_systems_recovery_bound(tmp_path):
     source = "def test_waits(shared):\n    shared.leader(other_than='n1', timeout=3)\n"
     lines = run_beside_shared(tmp_path, source, code=1)
-    assert lines[1].startswith("  promise broken: What the test waits for")
+    assert lines[1] == "  promise broken"
+    assert story.read_terminal_lines(tmp_path / "store/latest")[0].startswith(
+        "Expected: What the test waits for"
+    )
     assert lines[-1].endswith("A wait of the test timed out.")

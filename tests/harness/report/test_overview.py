@@ -4,6 +4,7 @@ import dataclasses
 import math
 import re
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 
@@ -11,6 +12,7 @@ from splitbrain.harness.faults.kinds.narration import Narration
 from splitbrain.harness.records.leadership import LeadershipRecord
 from splitbrain.harness.report import overview, overview_chart, render_page, run_files
 from splitbrain.harness.report.fault_spans import FaultSpan
+from splitbrain.harness.report.formatting import build_headline
 from splitbrain.harness.report.leader_periods import find_leaders
 from splitbrain.harness.report.member_views import list_pools
 from splitbrain.harness.report.topology import Topology
@@ -224,7 +226,8 @@ def test_the_terminal_begins_with_the_promise_and_its_verdict(outcome, words, tm
     run = make_pass()
     run.results.outcome = outcome
     lines = overview.read_terminal_lines(run.write(tmp_path), run.results)
-    assert lines[0] == f"promise{words}: {run.test.promise}"
+    is_quoted_by_the_failure = outcome in ("invalid", "unknown")
+    assert lines[0] == f"promise{words}" + ("" if is_quoted_by_the_failure else f": {run.test.promise}")
 
 
 def test_a_users_text_stays_text_in_the_overview(tmp_path):
@@ -236,3 +239,18 @@ def test_a_users_text_stays_text_in_the_overview(tmp_path):
 
 def test_wrapping_keeps_a_path_whole():
     assert indent_line("see /a-long/path-name", 12) == "  see\n      /a-long/path-name"
+
+
+@pytest.mark.parametrize(
+    ("summary", "why"),
+    [
+        ("the node's disk is full", "The node's disk is full"),
+        ("chaos/store.toml: http.read: not JSON", None),
+        ("store.toml needs a port", None),
+        ("etcdctl: no such program", None),
+        ("n1 did not start", None),
+    ],
+)
+def test_a_reason_is_capitalized_unless_it_begins_with_a_name(summary, why):
+    results = msgspec.structs.replace(make_pass().results, outcome="setup failed", summary=summary)
+    assert build_headline(results)[2] == (why or summary)
