@@ -107,3 +107,12 @@ def test_a_night_prints_its_runs_as_json(tmp_path):
     found = json.loads(run([*SPLITBRAIN, "night", "--json", "plan.toml"], tmp_path).stdout)
     assert [one["outcome"] for one in found["runs"]] == ["valid"]
     assert [(one["workload"], one["state"]) for one in found["unfinished"]] == [("stream", "skipped")]
+
+
+def test_doctor_refuses_an_empty_system_file(tmp_path):
+    (tmp_path / "empty.toml").touch()
+    done = subprocess.run(
+        [*SPLITBRAIN, "doctor", "--system=empty.toml"], cwd=tmp_path, capture_output=True, text=True
+    )
+    assert done.returncode == 64
+    assert "empty.toml: it needs a `command`" in done.stderr
