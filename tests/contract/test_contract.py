@@ -148,7 +148,15 @@ def test_a_workload_is_built_drawn_and_stored(name, tmp_path):
 
 @pytest.mark.parametrize("name", by_day(WORKLOADS, ONCE, "once"))
 def test_a_workload_is_run_replayed_and_reported(name, tmp_path):
-    first, again = run_and_replay(build_run(list_workload_options(name), plan("partition")), tmp_path)
+    try:
+        first, again = run_and_replay(build_run(list_workload_options(name), plan("partition")), tmp_path)
+    except AssertionError as error:
+        if "the clients of broken" in str(error):
+            error.add_note(
+                "Add that method to the store in tests/workloads/controls, or give the workload a row with "
+                "needs_proconsul=True in rows.py there."
+            )
+        raise
     assert {*again.fs} == {*first.fs}
 
 

@@ -9,6 +9,11 @@ from splitbrain.impl.features.acl.visibility import EVALUATORS, FILTERS
 from splitbrain.impl.state import Query
 
 
+def test_each_request_with_a_permission_is_listed_by_its_feature() -> None:
+    """Add it to `commands` or `queries` of its module's `FEATURE`, or no server can decode it."""
+    assert [one.__name__ for one in PERMISSIONS if one not in (*COMMANDS, *QUERIES)] == []
+
+
 def test_each_request_has_its_permission_in_a_table() -> None:
     """Add a line to `permissions.PERMISSIONS`, or to `visibility.FILTERS` if its answers lose rows."""
     known = {*PERMISSIONS, *OPEN, *FILTERS, *EVALUATORS}
