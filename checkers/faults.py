@@ -148,7 +148,7 @@ class FaultEffectiveness:
             shown = missed[:_NAMES_MAX]
             return self._build_inadequate_test_verdict(
                 f"Never fired: {', '.join(shown)}. So the replay does not show that its failure is gone."
-                + (_explain_ineffective_faults(done) or " Adapt its faults to the system as it is now."),
+                + (explain_ineffective_faults(done) or " Adapt its faults to the system as it is now."),
                 details,
                 *(
                     Evidence(kind=describe.slugify(MISSED_FAULT), summary=f"The fault {name} never fired.")
@@ -170,7 +170,7 @@ class FaultEffectiveness:
             names = [f"fault of the plan's entry “{one}”" if " #" in one else one for one in missing]
             return self._build_inadequate_test_verdict(
                 f"No {' and no '.join(names[:_NAMES_MAX])}{more} took effect, so the system was not "
-                "tested under every requested fault." + _explain_ineffective_faults(done),
+                "tested under every requested fault." + explain_ineffective_faults(done),
                 details,
             )
         if self._requested and (failing := list_failing_actions(done, self.seconds)):
@@ -500,7 +500,7 @@ def _list_kinds_without_files(done: Sequence[Fault]) -> set[str]:
     return kinds - _list_kinds_that_missed_all_data(done)
 
 
-def _explain_ineffective_faults(done: Sequence[Fault]) -> str:
+def explain_ineffective_faults(done: Sequence[Fault]) -> str:
     """Return advice on why the injected faults had no effect, or "" if the reason is unknown."""
     missed = [fault.record for fault in done if not fault.record.has_taken_effect]
     sentences = []

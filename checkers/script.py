@@ -1,7 +1,8 @@
 """Reports whether the assertions of a scripted test held, so that its report has the test's outcome.
 
 Verifies
-    that the test's function returned without an exception, and that no `cluster.check()` failed.
+    that the test's function returned without an exception, that no check of its requests failed, and that
+    each fault took effect, unless it is optional.
 Does not verify
     anything about the system that the test itself does not assert.
 Algorithm and source
@@ -20,9 +21,16 @@ from typing import Any
 
 import msgspec
 
+from splitbrain.checkers.faults import explain_ineffective_faults
 from splitbrain.harness.faults.operations import SCRIPT, SCRIPT_CALL, SCRIPT_END
+from splitbrain.harness.faults.timeline import (
+    OPTIONAL,
+    Fault,
+    find_unsurvivable_fault_times,
+    list_injected_faults,
+)
 from splitbrain.harness.history import NEMESIS, History, Op
-from splitbrain.harness.verdict import EXCUSED_BY, UNTESTED, Evidence, Verdict
+from splitbrain.harness.verdict import EXCUSED_BY, SAFETY_ONLY_FROM, UNTESTED, Evidence, Verdict
 
 
 class RequestOperation(msgspec.Struct, omit_defaults=True):
@@ -36,7 +44,7 @@ class RequestOperation(msgspec.Struct, omit_defaults=True):
 
 
 class RequestCheck(msgspec.Struct):
-    """The result of a test's `cluster.check()`."""
+    """The result of a test's `cluster.check()`, or of the check at its end."""
 
     verdict: Verdict
     events: int
@@ -77,6 +85,14 @@ class ScriptOutcome:
         return SCRIPT
 
     def check(self, history: History) -> Verdict:
+        verdict = self._judge_test(history)
+        is_unsurvivable = any(one.kind_definition.safety_only for one in list_injected_faults(history))
+        if not is_unsurvivable or verdict.outcome == "liveness":  # the test's own wait counts after any fault
+            return verdict
+        details = {**verdict.details, SAFETY_ONLY_FROM: find_unsurvivable_fault_times(history)}
+        return msgspec.structs.replace(verdict, details=details)
+
+    def _judge_test(self, history: History) -> Verdict:
         done = [
             completed for _, completed in history.nemesis if completed is not None and completed.error is None
         ]
@@ -102,6 +118,14 @@ class ScriptOutcome:
         if "unfinished" in end:
             summary = f"The test did not finish: {end['unfinished']}."
             return Verdict(checker=self.name, valid="unknown", outcome="test", summary=summary)
+        if missed := _list_missed_faults(history):
+            summary = (
+                f"The test's {missed[0].kind} fault missed, so it tested nothing."
+                f"{explain_ineffective_faults(missed)} If it may miss, give it the key `optional=true`."
+            )
+            return Verdict(checker=self.name, valid="unknown", outcome="test", summary=summary)
+        if check is not None and check.verdict.hoped:  # a loss that the promise permits
+            return check.verdict
         calls = [one for one in done if one.f == SCRIPT_CALL]
         summary = f"The test's assertions held, after {_count_requests(calls)} of its own."
         if end.get("in fixture"):
@@ -112,7 +136,8 @@ class ScriptOutcome:
             summary = f"The cluster got {_count_requests(calls)}, and was closed during {end['during']}."
         details = {}
         if check is not None:
-            summary += f" Its check of them: {check.verdict.summary}"
+            label = "Its check of them: " * (check.verdict.checker != SCRIPT)
+            summary = f"{summary} {label}{check.verdict.summary}".rstrip()
             gaps = [check.verdict.details.get(UNTESTED)]
             if later := [one for one in calls if one.index >= check.events]:
                 gaps.append(f"No model checked the {_count_requests(later)} after the last check().")
@@ -124,6 +149,16 @@ class ScriptOutcome:
                 "the background load. cluster.check() checks them."
             )
         return Verdict(checker=self.name, valid="valid", summary=summary, details=details)
+
+
+def _list_missed_faults(history: History) -> list[Fault]:
+    """Return the required faults that had no effect, became another action, or started at another moment."""
+    return [
+        fault
+        for fault in list_injected_faults(history)
+        if (label := (record := fault.record).planned_fault) and not label.startswith(OPTIONAL)
+        if not record.has_taken_effect or record.substitute or (record.moment and record.missed)
+    ]
 
 
 def _count_requests(calls: list[Op]) -> str:

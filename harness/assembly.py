@@ -187,13 +187,7 @@ def build_test(record: TestRecord, *, from_record: bool = False) -> Test:
     try:
         package = nemesis.build_package(
             plan,
-            capabilities=capabilities.union(
-                record.besides,
-                _get_adapter_capabilities(system, options)
-                if not record.adopted or (record.project and is_system_file(record.system))
-                else (),
-                {schedule.SEVERAL_DATACENTERS} if record.datacenters > 1 else (),
-            ),
+            capabilities=capabilities.union(record.besides, list_run_capabilities(record, system, options)),
             nodes=len(record.nodes),
             timing=timing,
             seed=record.seed,
@@ -229,6 +223,15 @@ def build_test(record: TestRecord, *, from_record: bool = False) -> Test:
             f"{', '.join(sorted(models))}"
         )
     return test
+
+
+def list_run_capabilities(record: TestRecord, system: System, options: Options) -> frozenset[str]:
+    """Return the capabilities that the adapter and the run's options add to those of its world."""
+    from splitbrain.nemesis.schedule import SEVERAL_DATACENTERS
+
+    controls_nodes = not record.adopted or (record.project and is_system_file(record.system))
+    own = _get_adapter_capabilities(system, options) if controls_nodes else frozenset()
+    return own.union({SEVERAL_DATACENTERS} if record.datacenters > 1 else ())
 
 
 def _build_longer_nemesis(record: TestRecord, time_limit: float) -> Package:

@@ -354,7 +354,7 @@ def splitbrain_cluster(request: pytest.FixtureRequest) -> Iterator[ScriptedClust
 
     run = request.node.stash[_SCRIPTED] = ScriptedTestRun(request.node)
     yield run.cluster
-    run.finish(RuntimeError("the test was not called"))
+    run.close()
 
 
 class _ShortName:
@@ -380,10 +380,10 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, Any]:
         result = yield
     except BaseException as error:
         if _SCRIPTED in item.stash:
-            item.stash[_SCRIPTED].finish(error)
+            item.stash[_SCRIPTED].end_test(error)
         raise
-    if _SCRIPTED in item.stash and (failure := item.stash[_SCRIPTED].finish(None)) is not None:
-        pytest.fail(failure, pytrace=False)
+    if _SCRIPTED in item.stash:
+        item.stash[_SCRIPTED].end_test(None)
     return result
 
 
@@ -391,9 +391,15 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, Any]:
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)
-def pytest_runtest_makereport() -> Generator[None, pytest.TestReport, pytest.TestReport]:
+def pytest_runtest_makereport(
+    item: pytest.Item, call: pytest.CallInfo[None]
+) -> Generator[None, pytest.TestReport, pytest.TestReport]:
     """Hide the runs' secrets in a test's report, from which pytest makes its output and its JUnit file."""
     report = yield
+    if _SCRIPTED in item.stash:
+        from splitbrain.harness.scripted.outcome import note_report
+
+        note_report(report, item, call)
     if isinstance(report.longrepr, tuple):  # a skip
         report.longrepr = (*report.longrepr[:2], hide_recent_secrets(report.longrepr[2]))
     else:

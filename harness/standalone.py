@@ -2,21 +2,26 @@
 
 from __future__ import annotations
 
+import atexit
+import gc
 import os
 import sys
 import warnings
+import weakref
+from contextlib import ExitStack
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import pytest
 
+from splitbrain import _pytest_setup
 from splitbrain.harness import execution, registry, store
 from splitbrain.harness.options import WrongOption, rerun, resolve
 from splitbrain.harness.scripted import options as scripted_options
 from splitbrain.harness.scripted.cluster import ScriptedCluster
-from splitbrain.harness.scripted.outcome import describe_outcome
+from splitbrain.harness.scripted.outcome import describe_outcome, find_unittest_error, note_report
 from splitbrain.harness.scripted.session import RunEnded, Session
 from splitbrain.harness.secrecy import Secrets, hide_recent_secrets
 from splitbrain.harness.store.coverage import format_log_findings, list_untested
@@ -25,7 +30,17 @@ from splitbrain.harness.suite.run import OUTCOME, explain_failure, format_warnin
 from splitbrain.harness.terminal import make_printable
 from splitbrain.harness.worlds import SetupError
 
-_running: list[Session] = []
+
+class _OpenCluster(NamedTuple):
+    session: Session
+    cluster: weakref.ref[ScriptedCluster]
+    test: pytest.Item | None
+    """The test whose function has started it."""
+    config: pytest.Config | None
+
+
+_open: list[_OpenCluster] = []
+_has_failed_at_exit = False
 _ended: list[tuple[str, Path | None, store.Results]] = []
 """The name, directory and results of each run that has ended during pytest's current test."""
 
@@ -39,11 +54,12 @@ def start_cluster(**options: Any) -> ScriptedCluster:
             cluster.client("n1").write("x", 1)
             with cluster.kill("n1"):
                 cluster.wait_until(lambda: cluster.client("n2").read("x") == 1)
-            cluster.check()
 
     The keywords are those of the marker `splitbrain`: the options of a run, with files relative to the
     caller's file. Under pytest, its command line overrides them. Raises SetupError if one is wrong, or if the
     system does not start.
+
+    A cluster that is never closed is judged when its fixture, its test or the program ends.
 
     Under Hypothesis, the seed is 0 unless you give one, so that an example repeats. Of its simulated
     examples, only those that it reports leave a run in the store.
@@ -63,8 +79,45 @@ def start_cluster(**options: Any) -> ScriptedCluster:
             _start(session, caller, str(error))
     except (WrongOption, registry.UnknownName, execution.MissingDependency, store.StoreError) as error:
         raise SetupError(str(error)) from None
-    _running.append(session)
-    return ScriptedCluster(session)
+    cluster, test = ScriptedCluster(session), _pytest_setup.running_test
+    if test is not None and test.fixtures:  # this follows the fixture's own teardown
+        test.fixtures[-1].addfinalizer(partial(session.close, None))
+    item = test.item if test is not None and not test.fixtures else None
+    _open.append(_OpenCluster(session, weakref.ref(cluster), item, test and test.item.config))
+    atexit.unregister(_close_at_exit)
+    atexit.register(_close_at_exit)  # before the handlers that this run has registered
+    return cluster
+
+
+def close_forgotten_clusters(*, is_last: bool = False) -> None:
+    """Close the clusters that pytest's running test has dropped. The last test closes all others too."""
+    __tracebackhide__ = True
+    if (test := _pytest_setup.running_test) is None:
+        return
+    if any(one.test is test.item for one in _open):
+        gc.collect()
+    with ExitStack() as closing:
+        for one in _open.copy():
+            if one.config is test.item.config if is_last else one.test is test.item and not one.cluster():
+                closing.callback(one.session.close, None)
+
+
+def _close_at_exit() -> None:
+    global _has_failed_at_exit
+    for one in reversed(_open.copy()):
+        try:
+            one.session.close(None if hasattr(sys, "ps1") else getattr(sys, "last_value", None))
+        except AssertionError as error:
+            _has_failed_at_exit = True
+            sys.stderr.write(f"{error}\n")
+
+
+@atexit.register
+def _set_exit_status() -> None:
+    """Fail a program whose unclosed cluster has failed. An exception in `atexit` changes no exit status."""
+    if _has_failed_at_exit:
+        sys.stdout.flush()
+        os._exit(1)
 
 
 def _start(session: Session, caller: Path, store_error: str = "") -> None:
@@ -96,7 +149,9 @@ def _prepare_session(keywords: dict[str, Any], caller: Path) -> Session:
         seed = [] if is_seeded else [f"--seed={options.seed}"]
         command = [*rerun.reconstruct_pytest_command([test], load_plugin=False), *(given or seed)]
     record = scripted_options.build_record(options, name, command)
-    session = Session(record, resolve.build_world(options), Path(options.store), sys.stdout)
+    files = {caller, *([running.item.path] if (running := _pytest_setup.running_test) else ())}
+    declared = keywords.get(scripted_options.FAULTS)
+    session = Session(record, resolve.build_world(options), Path(options.store), declared, files)
     if is_example:
         context = sys.modules["hypothesis"].control.current_build_context()
         session.is_final = getattr(context, "is_final", True)
@@ -112,14 +167,28 @@ def _close(session: Session, caller: Path, store_error: str, error: BaseExceptio
         return
     if isinstance(error, SystemExit) and not error.code:  # a crash must not end a script with success
         error = None
+    error = error or find_unittest_error()
+    if (failure := session.examine(error)) is None:
+        _finish(session, caller, store_error, error)
+        return
+    assert _pytest_setup.running_test is not None
+    _pytest_setup.running_test.item.addfinalizer(partial(_finish, session, caller, store_error, failure))
+    if failure is not error:
+        raise failure
+
+
+def _finish(session: Session, caller: Path, store_error: str, error: BaseException | None) -> None:
+    __tracebackhide__ = True
+    if session.has_finished:
+        return
     outcome = {**describe_outcome(error, caller, session.errors), "test": session.record.name}
     outcome["in fixture"] = os.environ.get("PYTEST_CURRENT_TEST", "").endswith("(teardown)")
     if error is None and isinstance(raised := sys.exception(), Exception):  # it may yet fail the test
         outcome["during"] = type(raised).__name__
-    _running.remove(session)
-    directory, results = session.finish(outcome | session.failure)
+    _open[:] = [one for one in _open if one.session is not session]
+    directory, results = session.finish(outcome)
     is_discarded = not session.is_final and results.outcome not in (*store.KEPT, *store.FAILED)
-    if "PYTEST_CURRENT_TEST" in os.environ and not is_discarded:
+    if (_pytest_setup.running_test or "PYTEST_CURRENT_TEST" in os.environ) and not is_discarded:
         _ended.append((session.record.name, directory if session.is_stored else None, results))
     if error is None and session.has_unreported_failure(results):
         raise AssertionError(f"{_explain(session, directory, results)}\n{store_error}".rstrip())
@@ -137,7 +206,7 @@ def _close(session: Session, caller: Path, store_error: str, error: BaseExceptio
     if not session.is_stored:
         return
     if error is None:
-        sys.stdout.write(f"{verdict}\n{report}\n")
+        session.terminal.write(f"{verdict}\n{report}\n")
     elif error in session.errors:
         error.args = (_explain(session, directory, results),)
     else:
@@ -146,11 +215,7 @@ def _close(session: Session, caller: Path, store_error: str, error: BaseExceptio
 
 def update_report(report: pytest.TestReport, item: pytest.Item, call: pytest.CallInfo[None]) -> None:
     """Tell the clusters that a test has used of its failure, and give its last report the worst ended run."""
-    for session in _running:
-        if session.was_used and report.failed and call.excinfo is not None and not session.failure:
-            outcome = describe_outcome(call.excinfo.value, item.path, session.errors)
-            session.failure = {**outcome, "test": item.name} if outcome.get("failure") else {}
-        session.was_used &= call.when != "teardown"
+    note_report(report, item, call)
     if call.when != "teardown" or not _ended:
         return
     _ended.sort(key=lambda run: (run[2].outcome in store.FAILED, run[2].outcome != "valid", bool(run[1])))

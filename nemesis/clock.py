@@ -62,6 +62,10 @@ class ClockNemesis:
 
     fs = frozenset({"start-clock", "stop-clock", CHECK_OFFSETS})
 
+    def __init__(self, given: Skew | None = None) -> None:
+        self._given = given
+        """The skew of every fault. If None, each node draws its own."""
+
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
         cluster, fault = environment.cluster, effects.identify(operation)
         if operation.f == CHECK_OFFSETS:
@@ -81,7 +85,10 @@ class ClockNemesis:
         else:
             target, kind = (operation.value, None) if isinstance(operation.value, str) else operation.value
             nodes, note = await targets.choose_nodes(environment, target)
-            skews = {node: _draw_skew(environment.random, kind, cluster.capabilities) for node in nodes}
+            skews = {
+                node: self._given or _draw_skew(environment.random, kind, cluster.capabilities)
+                for node in nodes
+            }
         environment.active.get_shared(_SkewedNodes).update(skews)
         now = asyncio.get_running_loop().time()
         await effects.add_effect(
@@ -140,13 +147,19 @@ def build_clock_package(
 ) -> Package:
     """Return the nemesis and schedule for clock faults."""
     kinds = [kind for kind, capability in KINDS.items() if capability in capabilities]
+    given = None
+    if timing.amount:
+        try:
+            given, kinds = Skew(timing.amount), ["jump"]
+        except ValueError as error:
+            raise UnknownTarget(f"by: the {error}") from None
     specifications: Sequence[Any] = [[target, kind] for kind in kinds for target in _TARGETS]
     if "clock rate" in capabilities and not KINDS.keys() & set(timing.targets):
         specifications = _TARGETS
     readings = [
         Operation(CHECK_OFFSETS, time=nanoseconds(second)) for second in range(1, int(timing.time_limit))
     ]
-    needs_offset = CONSTANT in timing.targets or not (kinds or "clock rate" in capabilities)
+    needs_offset = given or CONSTANT in timing.targets or not (kinds or "clock rate" in capabilities)
     if CONSTANT not in timing.targets:
         schedule = schedule_faults("clock", specifications or _TARGETS, timing, random)
     elif len(timing.targets) == 1:
@@ -156,7 +169,7 @@ def build_clock_package(
     return build_package_of_kind(
         name="clock",
         capabilities=frozenset({"clock offset"} if needs_offset else ()),
-        nemesis=ClockNemesis(),
+        nemesis=ClockNemesis(given),
         generator=gen.any_of(schedule, readings) if "clock reading" in capabilities else schedule,
         colour="#386cb0",
     )

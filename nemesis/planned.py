@@ -149,7 +149,7 @@ def compute_own_timing(plan: FaultPlan, fault: PlannedFault, timing: FaultTiming
         variants += (kind.aimed_variant,)
     if fault.trigger.at and fault.trigger.at.is_armed:
         timing = replace(timing, place=fault.trigger.at.text)
-    timing = replace(timing, targets=variants, narrows=True)
+    timing = replace(timing, targets=variants, narrows=True, amount=fault.by)
     if not _is_exact(fault):
         duration = fault.duration or timing.duration
         return replace(timing, interval=fault.every or timing.interval, duration=duration)

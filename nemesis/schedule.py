@@ -104,6 +104,8 @@ class FaultTiming:
     """Whether a fault matches as many of `targets` as it can, and not just any."""
     place: str = ""
     """For a fault that arms itself at a call or a function, the text of the plan's place, if it has one."""
+    amount: float | None = None
+    """The plan's `by`, if it has one."""
     roles: Roles = field(default_factory=Roles)
     """The services of an application, whose names are targets too."""
     is_cycled: bool = False

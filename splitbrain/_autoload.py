@@ -11,17 +11,19 @@ import argparse
 import os
 import re
 import sys
-from collections.abc import Generator
+from collections.abc import Generator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from splitbrain import _pytest_setup
 from splitbrain._pytest_setup import MARKER, MARKER_HELP, stop_assertion_rewriting
 
 _FIXTURE = "splitbrain_promise"
 _KEPT_DIRECTORY, _KEPT_FILE = "kept-failures", "failure.toml"  # importing them would load the harness
+_STANDALONE = "splitbrain.harness.standalone"
 _RUNS = {"splitbrain_brief", "splitbrain_clusters"}
 _RUN_NAME = re.compile(r"latest|\d{8}T\d{6}(-\d+)?")
 
@@ -60,18 +62,23 @@ def pytest_configure(config: pytest.Config) -> None:
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     """Load splitbrain's pytest plugin when the first test that has its fixture or marker is collected."""
-    manager = metafunc.config.pluginmanager
-    causes = [
-        f"{name} is a fixture" for name in (_FIXTURE, "splitbrain_cluster") if name in metafunc.fixturenames
-    ]
-    if metafunc.definition.get_closest_marker(MARKER) is not None:
-        causes.append(f"{MARKER} is a marker")
-    if not causes or is_loaded(manager):
-        return
-    with _explain_option_conflicts(causes[0]):
-        plugin = load(manager)
-    if plugin:
+    if plugin := _load_if_used(metafunc.definition, metafunc.fixturenames):
         plugin.pytest_generate_tests(metafunc)  # pytest listed this hook's implementations before the load
+
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """Do the same for a method of a `TestCase`, for which pytest generates no tests."""
+    _load_if_used(item, getattr(item, "fixturenames", ()))
+
+
+def _load_if_used(test: pytest.Item, fixtures: Sequence[str]) -> Any:
+    causes = [f"{name} is a fixture" for name in (_FIXTURE, "splitbrain_cluster") if name in fixtures]
+    if test.get_closest_marker(MARKER) is not None:
+        causes.append(f"{MARKER} is a marker")
+    if not causes or is_loaded(test.config.pluginmanager):
+        return None
+    with _explain_option_conflicts(causes[0]):
+        return load(test.config.pluginmanager)
 
 
 @pytest.hookimpl(wrapper=True)
@@ -113,11 +120,52 @@ def pytest_collect_file(file_path: Path, parent: pytest.Collector) -> pytest.Col
     return KeptFile.from_parent(parent, path=file_path)
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_protocol() -> Generator[None, Any, Any]:
+    outer = _pytest_setup.running_test  # a test may run a session of its own
+    try:
+        return (yield)
+    finally:
+        _pytest_setup.running_test = outer
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    _pytest_setup.running_test = _pytest_setup.RunningTest(item, sys.stdout, [])
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_fixture_setup(request: pytest.FixtureRequest) -> Generator[None, Any, Any]:
+    __tracebackhide__ = True
+    fixtures = _pytest_setup.running_test.fixtures if _pytest_setup.running_test else []
+    fixtures.append(request)
+    try:
+        return (yield)
+    finally:
+        fixtures.pop()
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_runtest_call() -> None:
+    """Judge the clusters that the test has dropped without closing them."""
+    __tracebackhide__ = True
+    if standalone := sys.modules.get(_STANDALONE):
+        standalone.close_forgotten_clusters()
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_runtest_teardown(nextitem: pytest.Item | None) -> None:
+    """Do the same after its teardown. The last test closes all clusters, while it can still fail."""
+    __tracebackhide__ = True
+    if standalone := sys.modules.get(_STANDALONE):
+        standalone.close_forgotten_clusters(is_last=nextitem is None)
+
+
 @pytest.hookimpl(wrapper=True, tryfirst=True)
 def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> Generator[None, Any, Any]:
     """Report the runs of `start_cluster`, which needs no plugin."""
     report = yield
-    if standalone := sys.modules.get("splitbrain.harness.standalone"):
+    if standalone := sys.modules.get(_STANDALONE):
         standalone.update_report(report, item, call)
     return report
 

@@ -99,6 +99,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "harness/scripted": (
         *("harness", "nemesis", "workloads"),
         *("checkers.script", "checkers.catalogue", "checkers.linearizability"),
+        *("checkers.versions.stale_reads", "checkers._common.values"),
     ),
     "harness/campaigns/hunt": ("harness", "nemesis", "workloads"),
     "harness/campaigns/shrinking": ("harness", "nemesis"),

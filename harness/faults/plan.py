@@ -117,6 +117,8 @@ class PlannedFault(msgspec.Struct, frozen=True):
     until: str = ""
     """With TAKEOVER, `duration` is only a bound, and the fault waits for the recovery from the last one."""
     min_duration: float | None = None
+    by: float | None = None
+    """How far a clock jumps, backward if negative. If None, the nemesis draws that."""
 
     @property
     def words(self) -> tuple[str, ...]:

@@ -42,7 +42,7 @@ def check_images(position: int, fault: PlannedFault) -> PlannedFault:
     if {*fault.words} & {*IMAGE_VARIANTS} == {KILL.name, POSIX}:
         raise InvalidFault(position, "variant", f"{POSIX} applies to power cuts; remove {KILL.name}")
     has_timing = fault.trigger != Trigger() or fault.every or fault.times or fault.until or fault.min_duration
-    if has_timing or fault.links or fault.name:
+    if has_timing or fault.links or fault.name or fault.by:
         raise InvalidFault(position, "kind", f"{fault.kind} takes only `variant`, `duration` and `optional`")
     return fault
 
@@ -75,6 +75,8 @@ def _iter_mistakes(
         yield "duration", "`every` is the time from one start to the next; make it longer than `duration`"
     if fault.every and trigger.after:
         yield "every", f"this fault follows each end of {trigger.after}; move `every` there"
+    if fault.by and not (kind.skews_clocks and {*fault.variants}.isdisjoint(("drift", "strobe", "constant"))):
+        yield "by", "`by` is the size of a clock's jump; remove it, or use clock:jump"
     if fault.min_duration and not fault.until:
         yield "min_duration", "`min_duration` applies to a fault with `until`; use `duration`"
     if fault.until and not kind.isolates_nodes:

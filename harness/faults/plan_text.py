@@ -38,7 +38,7 @@ from splitbrain.harness.faults.plan_rules import check_faults, check_images
 KEYS = (
     *("kind", "name", "target", "variant", "between", "from", "to"),
     *("start", "during", "after", "at", "seen_on", "timeout", "duration", "every", "times", "optional"),
-    *("until", "min_duration"),
+    *("until", "min_duration", "by"),
 )
 
 _ALONE = ("none", "all", "swarm")
@@ -162,6 +162,7 @@ def format_fault(fault: PlannedFault) -> str:
         "until": fault.until,
         "min_duration": _format_number(fault.min_duration),
         "times": _format_number(fault.times),
+        "by": _format_number(fault.by),
         "optional": "true" * fault.is_optional,
     }
     pairs = (f"{key}={v if re.fullmatch(_BARE, v) else json.dumps(v)}" for key, v in keys.items() if v)
@@ -248,6 +249,7 @@ def _read_fault(position: int, table: Mapping[str, Any]) -> PlannedFault:
         is_optional=bool(read("optional", _read_flag)),
         until=read("until", _read_end) or "",
         min_duration=read("min_duration", _read_seconds),
+        by=read("by", _read_signed_seconds),
     )
 
 
@@ -313,6 +315,11 @@ def _read_seconds(value: Any) -> float:
     if 0 < seconds < _SECONDS_MAX:
         return seconds
     raise NemesisError(f'expected a time above 0, such as "250ms", "10s" or "2min", not {value!r:.80}')
+
+
+def _read_signed_seconds(value: Any) -> float:
+    text = str(value)
+    return -_read_seconds(text[1:]) if text.startswith("-") else _read_seconds(text.removeprefix("+"))
 
 
 def _read_flag(value: Any) -> bool:

@@ -57,11 +57,9 @@ class ExemptOutages:
     @classmethod
     def from_verdicts(cls, verdicts: Sequence[Verdict], safety_only: bool) -> ExemptOutages:
         unsurvived: dict[str, float] = {}
-        times: dict[str, float] = {}
-        if safety_only:
-            # A scenario or a custom nemesis may set `safety_only` without a fault that is known to need it.
-            known = (one.details[SAFETY_ONLY_FROM] for one in verdicts if SAFETY_ONLY_FROM in one.details)
-            times |= next(known, {ANY_NODE: 0.0})
+        known = (one.details[SAFETY_ONLY_FROM] for one in verdicts if SAFETY_ONLY_FROM in one.details)
+        # A scenario or a custom nemesis may set `safety_only` without a fault that is known to need it.
+        times: dict[str, float] = dict(next(known, {ANY_NODE: 0.0} if safety_only else {}))
         for verdict in verdicts:
             unsurvived |= verdict.details.get(UNSURVIVED_NODES_FROM, {})
             if UNSURVIVED_FROM in verdict.details:

@@ -53,8 +53,7 @@ def list_script_steps(history: History, nodes: tuple[str, ...]) -> list[ScriptSt
 
 
 def _describe_stop(name: str) -> str:
-    """Return what the stop does, for one of the four kinds that a scripted test can inject."""
     kind = get_fault_kind(name)
     if kind.cuts:
         return "heal the partition"
-    return "restart" if kind.kills else "resume" if kind.pauses else "end the delay"
+    return "restart" if kind.kills else "resume" if kind.pauses else f"end the {name} fault"

@@ -14,6 +14,7 @@ from splitbrain.harness.faults.kinds.links import DROPPED
 from splitbrain.harness.faults.kinds.record import SPARED_SERVICES
 from splitbrain.harness.faults.operations import (
     AWAIT_MOMENT,
+    SCRIPT_CALL,
     is_fault_operation,
     is_fault_start,
     list_fault_operations,
@@ -94,6 +95,8 @@ class FaultInjector:
         """
         if operation.f == AWAIT_MOMENT:
             return await self._await_moment(operation)
+        if operation.f == SCRIPT_CALL:  # the test decides how long its request may take
+            return await self._package.nemesis.invoke(self._environment, operation)
         step = _Step(asyncio.get_running_loop().time())
         if not is_fault_operation(operation.f):
             return await self._perform(operation, step, timeout)

@@ -13,7 +13,7 @@ from rich.live import Live
 from rich.text import Text
 
 from splitbrain.harness.faults.kinds import FaultId
-from splitbrain.harness.faults.operations import FaultOperation
+from splitbrain.harness.faults.operations import SCRIPT_CALL, FaultOperation
 from splitbrain.harness.faults.wording import describe_partition
 from splitbrain.harness.history import NEMESIS, Op
 from splitbrain.harness.run.loop import Observer
@@ -70,6 +70,8 @@ class ProgressDisplay:
         self._console.print(make_lines_printable(line), soft_wrap=True, markup=False)
 
     def on_event(self, event: Op) -> None:
+        if event.f == SCRIPT_CALL and event.value.get("type") in self._counts:
+            self._counts[event.value["type"]] += 1
         if event.process == NEMESIS:
             self._update_active_faults(event)
             return

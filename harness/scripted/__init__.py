@@ -6,10 +6,13 @@ its nemesis performs whatever the test asks for.
 cluster     the synchronous interface that the test gets
 session     the run, and the hand-over of operations to its thread
 nemesis     performs the test's faults and requests
+faults      starts and ends the faults; fault_text builds their nemeses
 turns       lets the test and a simulation take turns
 requests    sends and records the test's requests
 addresses   lets the test's own clients reach the nodes
-checking    checks those against a model
+recording   records those that the test sends with its own client
+checking    checks both against a model, with the help of witness and unrecorded
+examination keeps a failed cluster up
 options     builds the run's record from the test's keywords
 outcome     describes how the test ended
 

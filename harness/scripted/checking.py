@@ -1,30 +1,41 @@
-"""Checks a scripted test's own requests against a model, while the test runs."""
+"""Checks a scripted test's own requests: against a model at `check()`, and against the promise at the end."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Collection, Mapping, Sequence
+import threading
+from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from typing import Any
 
-import msgspec
+from msgspec import structs
 
+from splitbrain.checkers._common.values import INFER_INITIAL
 from splitbrain.checkers.catalogue import build_checker_by_name
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.checkers.linearizability.models import CasRegister, Model, build_model_by_name
-from splitbrain.checkers.script import reveal_requests
+from splitbrain.checkers.script import RequestCheck, reveal_requests
+from splitbrain.checkers.versions.stale_reads import StaleReads
 from splitbrain.harness.errors import ErrorCode
+from splitbrain.harness.faults.operations import SCRIPT, SCRIPT_CALL
 from splitbrain.harness.history import NEMESIS, History, Op
+from splitbrain.harness.judge.exemptions import apply_terms
+from splitbrain.harness.judge.judgement import collect_sentences
 from splitbrain.harness.run.checking import CHECK_TIMEOUT, run_checker_with_timeout
-from splitbrain.harness.test import Checker
-from splitbrain.harness.verdict import Verdict
+from splitbrain.harness.scripted.nemesis import ScriptedFaults
+from splitbrain.harness.scripted.unrecorded import Span, UnrecordedWriters, list_unmodelled_spans
+from splitbrain.harness.scripted.witness import Witness
+from splitbrain.harness.systems.described.system import DescribedSystem
+from splitbrain.harness.terms import build_terms
+from splitbrain.harness.test import Checker, Test
+from splitbrain.harness.verdict import UNTESTED, Verdict
 
 _WEAKER_REGISTERS = ("sessions", "consistent-prefix", "staleness")
 """The catalogue's checkers of reads and writes. Its others need the operations of their own workloads."""
-
-Bodies = Mapping[tuple[int | str, bool], Any]
-"""The bodies of HTTP messages, by their process and whether they are the response. They may have passwords,
-so they stay out of the run's history, which its report contains."""
+_REGISTER = CasRegister.functions
+_NAMES_MAX = 8
+_PASSED = ("valid", "allowed")
 
 
 class CheckFailed(AssertionError):
@@ -34,55 +45,222 @@ class CheckFailed(AssertionError):
         proofs = [one.summary for one in verdict.evidence if one.summary not in verdict.summary]
         super().__init__("\n".join([f"{verdict.checker}: {verdict.valid}: {verdict.summary}", *proofs]))
         self.verdict = verdict
+        self.thread = threading.current_thread()
 
 
-def build_history(events: Sequence[Op], bodies: Bodies) -> History:
-    """Return the test's requests and faults as a history of their own."""
-    return History(msgspec.structs.replace(op, index=at) for at, op in enumerate(_reveal(events, bodies)))
+@dataclass
+class _PassedCheck:
+    """A `check()` that has passed, and what lets the next one with its model start from there."""
+
+    witness: Witness
+    events: int
+    verdict: Verdict
+    notes: Sequence[str]
 
 
-def _reveal(events: Sequence[Op], bodies: Bodies) -> list[Op]:
-    revealed = reveal_requests(events)
-    for at, op in enumerate(revealed):
-        if (part := (op.process, op.type == "ok")) in bodies:
-            revealed[at] = msgspec.structs.replace(op, value=[op.value, bodies[part]])
-    return revealed
+class RequestChecks:
+    """The requests of one test, and their checks. Any thread may use it."""
 
+    def __init__(self, test: Test, faults: ScriptedFaults) -> None:
+        self.latest: RequestCheck | None = None
+        """The latest check that found a violation, or else the latest of all."""
+        self.bodies: dict[tuple[int | str, bool], Any] = {}
+        """The bodies of HTTP messages, by their process and whether they are the response. They may have
+        passwords, so they stay out of the run's history, which its report contains."""
+        self.commands: list[Span] = []
+        """When the test ran commands on nodes."""
+        self.reads_texts = isinstance(test.system, DescribedSystem) and not test.options.client
+        """Whether a client may send 1 and "1" alike."""
+        self._test, self._faults = test, faults
+        self._lock = threading.RLock()
+        self._revealed: list[Op] = []
+        self._passed: dict[tuple[str, bool], _PassedCheck] = {}
+        self._judged_until: dict[str | None, int] = {}
+        """By function, the events that a `check()` has judged. A `Checker` judges all, which is None."""
 
-def check_requests(
-    events: Sequence[Op],
-    bodies: Bodies,
-    load_keys: Collection[str],
-    model: str | type[Model] | Checker,
-    *,
-    is_text: bool,
-) -> Verdict:
-    """Return the verdict on the requests among the test's `events`. Raises ValueError if one has no model."""
-    __tracebackhide__ = True
-    checker, functions = _build_checker(model)
-    revealed = _reveal(events, bodies)
-    for event, op in zip(events, revealed, strict=True):
-        if op.key in load_keys and functions is not None:
+    def count_events(self) -> int:
+        """Return the index after the test's latest event."""
+        return self._faults.events[-1].index + 1 if self._faults.events else 0
+
+    def build_history(self) -> History:
+        """Return the test's requests and faults as a history of their own."""
+        return History(structs.replace(op, index=at) for at, op in enumerate(self._reveal()))
+
+    def check(self, model: str | type[Model] | Checker, *, has_address: bool, may_warn: bool) -> Verdict:
+        """Return the verdict on the requests so far. Raises ValueError if the model cannot judge them."""
+        __tracebackhide__ = True
+        with self._lock:
+            name, checker, spec = _build_checker(model)
+            events = self._reveal()
+            if spec is None:
+                verdict = _judge(checker, events)
+            else:
+                verdict = self._check_model(name, checker, spec, events, has_address)
+            if may_warn and verdict.valid == "valid" and _has_only_written(events):
+                verdict = _add_notes(verdict, [], ["No read succeeded, so check() could not have failed."])
+            end = events[-1].index + 1 if events else 0
+            self._judged_until |= dict.fromkeys([None] if spec is None else spec.functions, end)
+            if verdict.valid == "invalid" or not self._has_found_violation():
+                self.latest = RequestCheck(verdict, end)
+            return verdict
+
+    def check_promise(self, *, has_address: bool) -> Verdict | None:
+        """Check the registers as far as the system promises. Return the verdict, unless it has passed."""
+        with self._lock:
+            if self._has_found_violation():
+                return None
+            events = self._parse(self._reveal(), _REGISTER)
+            verdict, notes, warnings = self._judge_promise(events, has_address)
+            if verdict is not None and verdict.valid not in _PASSED:
+                self.latest = RequestCheck(verdict, self.count_events())
+                return verdict
+            if self.latest is not None and not self.latest.has_passed:  # it may have ended the test
+                return None
+            verdict = verdict or (self.latest.verdict if self.latest else None)
+            if verdict is not None or notes or warnings:
+                verdict = verdict or Verdict(checker=SCRIPT, valid="valid", summary="")
+                if self._test.has_load:  # the run's summary is then about the load
+                    notes, warnings = [], [*notes, *warnings]
+                self.latest = RequestCheck(_add_notes(verdict, notes, warnings), self.count_events())
+            return None
+
+    def _has_found_violation(self) -> bool:
+        return self.latest is not None and self.latest.verdict.valid == "invalid"
+
+    def _reveal(self) -> list[Op]:
+        with self._lock:
+            for op in reveal_requests(self._faults.events[len(self._revealed) :]):
+                part = op.process, op.type == "ok"
+                has_body = part in self.bodies
+                self._revealed.append(
+                    structs.replace(op, value=[op.value, self.bodies[part]]) if has_body else op
+                )
+            return self._revealed.copy()
+
+    def _parse(self, events: Sequence[Op], functions: Collection[str]) -> Sequence[Op]:
+        if not (self.reads_texts and {*functions} <= _REGISTER):
+            return events
+        return [
+            op if op.process == NEMESIS else structs.replace(op, value=_parse_texts(op.value))
+            for op in events
+        ]
+
+    def _check_model(
+        self, name: str, checker: Checker, model: Model, events: Sequence[Op], has_address: bool
+    ) -> Verdict:
+        __tracebackhide__ = True
+        functions, is_register = model.functions, name in ("register", "cas-register")
+        passed = self._passed.pop((name, self.reads_texts), None)
+        witness = passed.witness if passed else Witness(model, is_strict_register=is_register)
+        is_explained = witness.extend(self._parse(events[passed.events if passed else 0 :], functions))
+        if shared := self._faults.load_keys.intersection(witness.states):
             raise ValueError(
-                f"check() cannot judge the key {op.key!r}, which the workload uses too: use another key"
+                f"check() cannot judge the key {min(shared)!r}, which the workload uses too: use another key"
             )
-        if op.type == "invoke" and functions is not None and op.f not in functions:
-            raise ValueError(
-                f"check() cannot judge the request {event.value['call']} to {op.node}: the model has only "
-                f"{', '.join(sorted(functions))}. Send those with `cluster.client(node)`, or pass a subclass "
-                f"of `splitbrain.Model` that has {op.f!r}"
+        if passed and is_explained:
+            summary = f"{witness.successes:,} successful operations keep the model {name}."
+            verdict, notes = structs.replace(passed.verdict, summary=summary), passed.notes
+        else:
+            verdict, notes = self._judge_model(
+                checker, functions, self._parse(events, functions), has_address
             )
-    if not any(op.type == "ok" for op in revealed):
+        if verdict.valid in _PASSED:
+            self._passed[name, self.reads_texts] = _PassedCheck(witness, len(events), verdict, notes)
+        return _add_notes(verdict, notes, [])
+
+    def _judge_model(
+        self, checker: Checker, functions: Collection[str], events: Sequence[Op], has_address: bool
+    ) -> tuple[Verdict, list[str]]:
+        __tracebackhide__ = True
+        requests = [op for op in events if op.type == "invoke"]
+        others = [op for op in requests if op.f not in functions]
+        for op in others:
+            if op.key is not None or len(others) == len(requests):
+                call = next(one.value["call"] for one in self._faults.events if one.index == op.index)
+                raise ValueError(
+                    f"check() cannot judge the request {call} to {op.node}: the model has only "
+                    f"{', '.join(sorted(functions))}. Send those with `cluster.client(node)`, or pass a "
+                    f"subclass of `splitbrain.Model` that has {op.f!r}"
+                )
+        judged = [op for op in events if op.process == NEMESIS or op.f in functions]
+        notes = _name("requests without a model", (op.f for op in others))
+        if not {*functions} <= _REGISTER:
+            return _judge(checker, judged), notes
+        spans = [*self.commands, *list_unmodelled_spans(events, functions)]
+        verdict, changed = _judge_registers(checker, judged, UnrecordedWriters(spans, has_address, True))
+        return verdict, notes + _name("keys with a value that no recorded request wrote", changed)
+
+    def _judge_promise(
+        self, events: Sequence[Op], has_address: bool
+    ) -> tuple[Verdict | None, list[str], list[str]]:
+        """Return the verdict, if there is something to judge, and the notes and warnings on the rest."""
+        test, requests = self._test, [op for op in events if op.type == "invoke"]
+        others = [op for op in requests if op.f not in _REGISTER or op.key is None]
+        written = {op.key for op in requests if op.f != "read"}
+        shared = written & self._faults.load_keys
+        keys = written - shared - {None, *(op.key for op in others)}
+        judged = [op for op in events if op.process == NEMESIS or op.key in keys]
+
+        def list_unchecked(ops: Iterable[Op]) -> list[Op]:
+            until = self._judged_until
+            return [op for op in ops if op.index >= max(until.get(op.f, 0), until.get(None, 0))]
+
+        notes = _name("requests without a model", (op.f for op in list_unchecked(others)))
+        only_read = (op.key for op in list_unchecked(events) if _is_read(op) and op.key not in written)
+        notes += _name("keys that the test never wrote", only_read)
+        warnings = _name("keys that the workload uses too", shared)
+        promise = test.system.promises(test.options).get("register")
+        if _has_only_written(judged) or promise is None or promise.is_eventual:
+            why = "no read of them succeeded"
+            if not _has_only_written(judged):
+                why = "the system promises no order for `register`; cluster.check() judges them"
+            unchecked = {str(op.key) for op in list_unchecked(requests) if op.key in keys}
+            return None, notes + _name("keys", unchecked, why), warnings
+        checker: Checker = (
+            Linearizable(initial=INFER_INITIAL)
+            if promise.forbids_stale_reads
+            else StaleReads(promise.staleness, initial=INFER_INITIAL)
+        )
+        spans = [*self.commands, *list_unmodelled_spans(events, _REGISTER)]
+        verdict, changed = _judge_registers(
+            apply_terms(checker, build_terms(promise, test.system, test.options)),
+            judged,
+            UnrecordedWriters(spans, has_address, needs_evidence=False),
+        )
+        why = "a command or an unrecorded request may have changed them; if not, call cluster.check()"
+        is_empty = _has_only_written([op for op in judged if op.key not in changed])
+        return None if is_empty else verdict, notes, warnings + _name("keys", changed, why)
+
+
+def _is_read(event: Op) -> bool:
+    return event.type == "ok" and event.f == "read"
+
+
+def _has_only_written(events: Iterable[Op]) -> bool:
+    """Return whether the answered requests are only such that no result of theirs can break a model."""
+    answers = (op for op in events if op.type == "ok" or op.code == ErrorCode.MISMATCH)
+    return all(op.f in ("write", "enqueue") for op in answers)
+
+
+def _judge_registers(
+    checker: Checker, events: Sequence[Op], writers: UnrecordedWriters
+) -> tuple[Verdict, set[Any]]:
+    """Return the verdict without the keys whose violations the writers explain, and those keys."""
+    changed: set[Any] = set()
+    while True:
+        verdict = _judge(checker, [op for op in events if op.key not in changed])
+        if verdict.valid != "invalid" or not (more := writers.find_changed_keys(events, verdict) - changed):
+            return verdict, changed
+        changed |= more
+
+
+def _judge(checker: Checker, events: Sequence[Op]) -> Verdict:
+    if not any(op.type == "ok" for op in events):
         summary = "No request of the test has succeeded, so there is nothing to judge. Write a value first."
         return Verdict(checker=checker.name, valid="unknown", outcome="test", summary=summary)
-    if is_text and functions is not None and {*functions} <= CasRegister.functions:
-        revealed = [
-            op if op.process == NEMESIS else msgspec.structs.replace(op, value=_parse_texts(op.value))
-            for op in revealed
-        ]
-    verdict = run_checker_with_timeout(checker, History(_fill_gaps(revealed)), CHECK_TIMEOUT)
+    verdict = run_checker_with_timeout(checker, History(_fill_gaps(events)), CHECK_TIMEOUT)
     if checker.name == "sessions" and verdict.valid == "invalid":
-        apart = [msgspec.structs.replace(op, first_process=None) for op in revealed]
+        apart = [structs.replace(op, first_process=None) for op in events]
         if run_checker_with_timeout(checker, History(_fill_gaps(apart)), CHECK_TIMEOUT).valid != "invalid":
             summary = (
                 "Not decided: the client reconnected after an error. If that starts a new session, call "
@@ -92,22 +270,32 @@ def check_requests(
     return verdict
 
 
+def _name(what: str, names: Iterable[Any], why: str = "") -> list[str]:
+    """Return the sentence that names what a check has left out, if there is anything."""
+    shown = sorted({*map(str, names)})
+    more = f" and {len(shown) - _NAMES_MAX:,} more" * (len(shown) > _NAMES_MAX)
+    reason = f", because {why}" * bool(why)
+    return [f"No model checked the {what} ({', '.join(shown[:_NAMES_MAX])}{more}){reason}."] if shown else []
+
+
+def _add_notes(verdict: Verdict, notes: Sequence[str], warnings: Sequence[str]) -> Verdict:
+    """Return the verdict with `notes` in its summary, and with `warnings` among what was not tested."""
+    untested = [*collect_sentences([verdict], UNTESTED), *warnings]
+    summary = " ".join([verdict.summary, *(one for one in notes if one not in verdict.summary)]).strip()
+    details = {**verdict.details, **({UNTESTED: " ".join(untested)} if untested else {})}
+    return structs.replace(verdict, summary=summary, details=details)
+
+
 def _parse_texts(value: Any) -> Any:
-    """Return a value as a system file's client may read it back. It sends "1" and 1 alike."""
+    """Return a value as a client that sends "1" and 1 alike may read it back."""
     if isinstance(value, str):
         with suppress(ValueError, RecursionError):
             value = json.loads(value)
     return [*map(_parse_texts, value)] if isinstance(value, list) else value
 
 
-def has_only_written(events: Sequence[Op]) -> bool:
-    """Return whether the answered requests are only such that no result of theirs can break a model."""
-    answers = (op for op in reveal_requests(events) if op.type == "ok" or op.code == ErrorCode.MISMATCH)
-    return all(op.f in ("write", "enqueue") for op in answers)
-
-
-def _build_checker(model: str | type[Model] | Checker) -> tuple[Checker, Collection[str] | None]:
-    """Return the checker of a model and the functions that it knows, or None if it does not declare them."""
+def _build_checker(model: str | type[Model] | Checker) -> tuple[str, Checker, Model | None]:
+    """Return a model's name, its checker, and a model that implies it. A `Checker` has only itself."""
     __tracebackhide__ = True
     if isinstance(model, type) and issubclass(model, Model):
         if not model.__qualname__.isidentifier():
@@ -116,16 +304,16 @@ def _build_checker(model: str | type[Model] | Checker) -> tuple[Checker, Collect
     if not isinstance(model, str):
         if isinstance(model, type) or not hasattr(model, "check"):
             raise TypeError(f"check() takes a model's name, a subclass of Model or a checker, not {model!r}")
-        return model, None
+        return "", model, None
     if model.partition(":")[0] in _WEAKER_REGISTERS and (checker := build_checker_by_name(model)):
-        return checker, CasRegister.functions
-    return Linearizable(model), build_model_by_name(model).functions
+        return model, checker, CasRegister()
+    return model, Linearizable(model), build_model_by_name(model)
 
 
 def _fill_gaps(events: Sequence[Op]) -> list[Op]:
-    """Add placeholders for the background load, so that a proof has the indices of the run's history."""
+    """Add placeholders for the other events, so that a proof has the indices of the run's history."""
     filled: list[Op] = []
     for event in events:
-        filled += [Op(at, event.time, "info", NEMESIS, "load") for at in range(len(filled), event.index)]
+        filled += [Op(at, event.time, "info", NEMESIS, SCRIPT_CALL) for at in range(len(filled), event.index)]
         filled.append(event)
     return filled

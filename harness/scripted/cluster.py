@@ -7,33 +7,38 @@ import json
 import math
 import sys
 import threading
-from collections.abc import Callable, Collection, Mapping
-from contextlib import AbstractContextManager
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import contextmanager
 from functools import partial
-from itertools import filterfalse, permutations
 from typing import Any, Self, TypeVar
 
 from splitbrain.checkers.linearizability.models import Model
-from splitbrain.checkers.script import RequestCheck, RequestOperation
+from splitbrain.checkers.script import RequestOperation
 from splitbrain.harness.errors import Indeterminate, Refused
+from splitbrain.harness.faults.kinds import KILL, NETWORK, PARTITION, PAUSE
+from splitbrain.harness.faults.operations import SCRIPT_CALL
+from splitbrain.harness.faults.plan import Links, NemesisError, PlannedFault
 from splitbrain.harness.history import History
 from splitbrain.harness.scripted.addresses import Address, Addresses
-from splitbrain.harness.scripted.checking import CheckFailed, build_history, check_requests, has_only_written
-from splitbrain.harness.scripted.nemesis import PendingOperation
-from splitbrain.harness.scripted.requests import BlockingClient, copy_as_json, send_request
+from splitbrain.harness.scripted.checking import CheckFailed
+from splitbrain.harness.scripted.fault_text import parse_faults
+from splitbrain.harness.scripted.faults import ActiveFault, InjectedFaults, aim
+from splitbrain.harness.scripted.recording import RecordedCall, Refusals
+from splitbrain.harness.scripted.requests import BlockingClient, Request, copy_as_json, send_request
 from splitbrain.harness.scripted.session import RunEnded, Session
+from splitbrain.harness.store import KEPT
 from splitbrain.harness.systems import System, has_settled, try_fetch_leader
 from splitbrain.harness.systems.described.system import DescribedSystem
 from splitbrain.harness.systems.support.http import HttpClient, HttpResponse
 from splitbrain.harness.systems.unsettled import Unsettled, find_unsettled_node
 from splitbrain.harness.test import Checker, Environment
-from splitbrain.harness.verdict import UNTESTED, Verdict
-from splitbrain.harness.worlds import Cluster, CommandResult, InjectionError, Link, SetupError
-from splitbrain.nemesis.effects import restart_nodes
+from splitbrain.harness.verdict import Verdict
+from splitbrain.harness.worlds import Cluster, CommandResult, SetupError
 from splitbrain.workloads._idle import Idle
 
 _Result = TypeVar("_Result")
 _POLL_SECONDS = 0.1
+_OWN_PACKAGES = ("builtins", "splitbrain")
 
 
 class WaitTimeout(AssertionError):
@@ -42,24 +47,6 @@ class WaitTimeout(AssertionError):
 
 class TimeoutDuringFault(WaitTimeout):
     """The test waited for a recovery without undoing its fault. That is no evidence against the system."""
-
-
-class ActiveFault:
-    """A fault that has taken effect. As a context manager, it is undone when the block ends."""
-
-    def __init__(self, undo: Callable[[], None]) -> None:
-        self._undo = undo
-
-    def __enter__(self) -> None:
-        pass
-
-    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
-        __tracebackhide__ = True
-        try:
-            self._undo()
-        except InjectionError:
-            if error is None:  # otherwise that error says more, and the run reports this one
-                raise
 
 
 class ScriptedCluster:
@@ -71,11 +58,11 @@ class ScriptedCluster:
             with cluster.kill(leader):
                 other = cluster.client(cluster.others(leader)[0])
                 cluster.wait_until(lambda: other.read("x") == 1)
-            cluster.check()
 
     Every method blocks until it has taken effect. Faults add up, and last until they are undone or the test
     ends. A `with` block undoes its own fault and no other, also after an exception. A fault that cannot be
-    injected raises `InjectionError`.
+    injected raises `InjectionError`. At the end, the test's reads and writes are checked against the
+    system's promise for `register`.
 
     Any thread may call the methods. Requests overlap each other and the faults, which take turns. In the
     simulator, time advances only inside these methods, and a call from a second thread raises RuntimeError.
@@ -88,12 +75,8 @@ class ScriptedCluster:
         self.nodes = session.test.nodes
         self._session = session
         self._addresses = Addresses(session)
-        self._lock = threading.RLock()
-        """Held during a fault, which depends on the faults before it."""
-        self._cuts: dict[object, set[Link]] = {}
-        self._delays: dict[object, dict[str, Any]] = {}
-        """The calls of `slow` that were not undone. The last one is in effect."""
-        self._bodies: dict[tuple[int | str, bool], Any] = {}
+        self._faults = InjectedFaults(session)
+        self._callers = threading.local()
 
     def __repr__(self) -> str:
         return "cluster"
@@ -122,9 +105,31 @@ class ScriptedCluster:
         self._check_nodes(nodes)
         return [node for node in self.nodes if node not in nodes]
 
-    # --- Links
+    # --- Faults
 
-    def isolate(self, *nodes: str) -> AbstractContextManager[None]:
+    def fault(self, text: str) -> ActiveFault:
+        """Inject any fault that a plan can name, until the end of a `with` block.
+
+            def test_a_node_returns_from_a_graceful_stop(cluster):
+                with cluster.fault("terminate:follower") as fault:
+                    assert not cluster.is_running(fault.nodes[0])
+                cluster.wait_for_recovery()
+
+        `text` is written as for `--nemesis`, without times: "partition[from=n1 to=n2]", "power:leader",
+        "clock:n1[by=2h]" or "membership:replace:n3". The seed decides what it leaves open. `nodes` of the
+        result has the victims, or a partition's smallest side. Raises ValueError if the text is wrong, or if
+        the cluster cannot have the fault. One that has no effect fails the test, unless it has
+        `optional=true`.
+
+        Faults on disks, system calls, requests, goroutines and addresses are set up before the nodes start,
+        if a string in the test's file begins with their name. Otherwise declare them, as in the keyword
+        `faults=["power"]`.
+        """
+        __tracebackhide__ = True
+        with _convert_to_value_error():
+            return self._faults.start(parse_faults(text))
+
+    def isolate(self, *nodes: str) -> ActiveFault:
         """Cut these nodes off from all others. They still reach each other, and the test still reaches
         them."""
         __tracebackhide__ = True
@@ -135,89 +140,37 @@ class ScriptedCluster:
             )
         return self.partition(nodes, others)
 
-    def partition(self, *groups: str | Collection[str]) -> AbstractContextManager[None]:
+    def partition(self, *groups: str | Collection[str]) -> ActiveFault:
         """Cut the links between the groups, in both directions. A node in no group keeps all its links."""
         __tracebackhide__ = True
-        sides = [[group] if isinstance(group, str) else list(group) for group in groups]
+        sides = [(group,) if isinstance(group, str) else tuple(group) for group in groups]
         for side in sides:
             self._check_nodes(side)
         if len(sides) < 2 or len(set().union(*sides)) != sum(map(len, sides)):
             raise ValueError(
-                f"a partition needs two or more groups without a common node, not {sides}; "
+                f"a partition needs two or more groups without a common node, not {[*map(list, sides)]}; "
                 "a node in no group keeps all its links"
             )
-        cut = {(one, other) for near, far in permutations(sides, 2) for one in near for other in far}
-        return self._add_link_fault(self._cuts, cut, self._apply_cuts)
+        cuts = (Links(sides[at], sum(sides[at + 1 :], ())) for at in range(len(sides) - 1))
+        return self._inject(*(aim(PARTITION, links=links) for links in cuts))
 
-    def slow(self, *nodes: str, seconds: float = 0.2) -> AbstractContextManager[None]:
-        """Delay every packet between these nodes and the other ones. This replaces an earlier `slow`."""
+    def slow(self, *nodes: str, seconds: float = 0.2) -> ActiveFault:
+        """Delay every packet between this group and the other nodes. If there are none, delay all packets."""
         __tracebackhide__ = True
-        self._check_nodes(nodes)
-        links = [link for link in permutations(self.nodes, 2) if {*link} & {*nodes}]
-        delay = {"links": links, "latency_ms": 1000.0 * seconds}
-        return self._add_link_fault(self._delays, delay, self._apply_delays)
+        others = self.others(*nodes)
+        links = Links(nodes, tuple(others)) if others else None
+        return self._inject(aim(NETWORK, links=links, variants=(f"latency_ms={1000 * seconds:f}",)))
 
     def heal(self) -> None:
-        """Undo all partitions and delays. Killed and paused nodes stay so."""
+        """Undo all faults, except that killed and paused nodes stay so."""
         __tracebackhide__ = True
-        with self._lock:
-            self._remove_link_faults(self._cuts, [*self._cuts], self._apply_cuts)
-            self._remove_link_faults(self._delays, [*self._delays], self._apply_delays)
+        self._faults.end(lambda one: not (one.kind.kills or one.kind.pauses))
 
-    def _add_link_fault(
-        self, active: dict[object, Any], fault: Any, apply: Callable[[], None]
-    ) -> ActiveFault:
-        __tracebackhide__ = True
-        with self._lock:
-            active[token := object()] = fault
-            apply()
-        return ActiveFault(partial(self._remove_link_faults, active, [token], apply))
-
-    def _remove_link_faults(
-        self, active: dict[object, Any], tokens: list[object], apply: Callable[[], None]
-    ) -> None:
-        __tracebackhide__ = True
-        with self._lock:
-            removed = [active.pop(token) for token in tokens if token in active]
-            if removed and not self._session.has_finished:  # a fixture's teardown follows the run's own heal
-                apply()
-
-    def _apply_cuts(self) -> None:
-        __tracebackhide__ = True
-        cut = sorted(set().union(*self._cuts.values()))
-        self._session.perform(
-            PendingOperation("start-partition", {"cut": cut}) if cut else PendingOperation("stop-partition")
-        )
-
-    def _apply_delays(self) -> None:
-        __tracebackhide__ = True
-        delay = next(reversed(self._delays.values()), None)
-        self._session.perform(PendingOperation("start-network" if delay else "stop-network", delay))
-
-    # --- Processes
-
-    def kill(self, *nodes: str) -> AbstractContextManager[None]:
+    def kill(self, *nodes: str) -> ActiveFault:
         """Send SIGKILL to the processes of these nodes. The end of a `with` block starts them again."""
         __tracebackhide__ = True
         self._check_nodes(nodes)
-        killed: list[str] = []
-
-        async def kill_nodes(environment: Environment) -> Any:
-            killed.extend(filter(environment.cluster.is_process_running, nodes))
-            await asyncio.gather(*map(environment.cluster.kill, nodes))
-            faults = self._session.faults
-            faults.paused = [node for node in faults.paused if node not in nodes]
-            return {"nodes": _list_dead_nodes(environment)}  # a fault replaces the last one of its kind
-
-        def undo() -> None:
-            __tracebackhide__ = True
-            with self._lock:
-                if not self._session.has_finished and (dead := [*filterfalse(self.is_running, killed)]):
-                    self.restart(*dead)
-
-        with self._lock:
-            self._session.perform(PendingOperation("start-kill", {"nodes": nodes}, kill_nodes))
-        return ActiveFault(undo)
+        return self._inject(aim(KILL, nodes))
 
     def restart(self, *nodes: str) -> None:
         """Start these nodes again on their data. A node that is running is killed first.
@@ -226,59 +179,26 @@ class ScriptedCluster:
         """
         __tracebackhide__ = True
         self._check_nodes(nodes)
-        if self._session.has_finished:
-            return
+        if not self._session.has_finished:
+            self._faults.restart(nodes)
 
-        async def start_nodes(environment: Environment) -> Any:
-            await restart_nodes(environment, nodes)
-            return {"nodes": still_dead or list(nodes)}
-
-        with self._lock:
-            if running := [node for node in nodes if self.is_running(node)]:
-                self.kill(*running)
-            still_dead = [node for node in self.others(*nodes) if not self.is_running(node)]
-            f = "start-kill" if still_dead else "stop-kill"  # `stop-kill` means that all nodes run again
-            self._session.perform(PendingOperation(f, work=start_nodes))
-
-    def pause(self, *nodes: str) -> AbstractContextManager[None]:
+    def pause(self, *nodes: str) -> ActiveFault:
         """Freeze the processes of these nodes, as SIGSTOP does. The end of a `with` block resumes them."""
         __tracebackhide__ = True
         self._check_nodes(nodes)
-        faults = self._session.faults
-
-        async def pause_nodes(environment: Environment) -> Any:
-            faults.paused = [node for node in self.nodes if node in nodes or node in faults.paused]
-            await asyncio.gather(*map(environment.cluster.pause, nodes))
-            return {"nodes": faults.paused}
-
-        def undo() -> None:
-            __tracebackhide__ = True
-            with self._lock:
-                if frozen := [node for node in faults.paused if node in nodes and node not in before]:
-                    self.resume(*frozen)
-
-        with self._lock:
-            before = faults.paused
-            self._session.perform(PendingOperation("start-pause", {"nodes": nodes}, pause_nodes))
-        return ActiveFault(undo)
+        return self._inject(aim(PAUSE, nodes))
 
     def resume(self, *nodes: str) -> None:
         """Let these paused nodes run again."""
         __tracebackhide__ = True
         self._check_nodes(nodes)
-        if self._session.has_finished:
-            return
-        faults = self._session.faults
+        if not self._session.has_finished:
+            self._faults.resume(nodes)
 
-        async def resume_nodes(environment: Environment) -> Any:
-            await asyncio.gather(*map(environment.cluster.resume, nodes))
-            faults.paused = [node for node in faults.paused if node not in nodes]
-            return {"nodes": list(nodes)}
-
-        with self._lock:
-            self._session.perform(PendingOperation("stop-pause", work=resume_nodes))
-            if faults.paused:  # in a history, a stop ends the whole fault
-                self.pause(*faults.paused)
+    def _inject(self, *faults: PlannedFault) -> ActiveFault:
+        __tracebackhide__ = True
+        with _convert_to_value_error():
+            return self._faults.start(faults)
 
     # --- Observations
 
@@ -317,18 +237,28 @@ class ScriptedCluster:
         timeout.
 
         `Refused`, `Indeterminate` and AssertionError count as "not yet". A function that makes assertions
-        must therefore return True, and its last failed assertion shows its values.
+        must therefore return True, and its last failed assertion shows its values. Once the test has an
+        `address`, so do OSError and the exceptions of libraries.
         """
         __tracebackhide__ = True
         deadline = self._session.read_clock() + timeout
+        events = self._session.faults.events
         while True:
+            earlier = len(events)
             try:
                 if result := condition():
                     return result
-                last = f"it returned {result!r}"
+                calls = (
+                    one.value for one in events[earlier:] if one.f == SCRIPT_CALL and "type" in one.value
+                )
+                answers = [f"{one['call']} on {one['node']} gave {one['result']:.200}" for one in calls]
+                last = f"it returned {result!r}" + f", after {' and '.join(answers[-3:])}" * bool(answers)
             except CheckFailed:
                 raise
-            except (Refused, Indeterminate, AssertionError) as error:
+            except Exception as error:
+                is_expected = isinstance(error, Refused | Indeterminate | AssertionError)
+                if not (is_expected or (self._session.has_given_address and _is_from_client(error))):
+                    raise
                 last = f"{type(error).__name__}: {error}"
             if self._session.read_clock() > deadline:
                 raise WaitTimeout(f"the condition did not hold within {timeout:g} s; {last}")
@@ -380,8 +310,10 @@ class ScriptedCluster:
         try:
             self.wait_until(lambda: self._session.query(has_recovered), timeout=bound)
         except WaitTimeout as error:
-            undo = ["heal()"] if self._cuts else []
-            undo += [f"resume({node!r})" for node in self._session.faults.paused]
+            active = self._faults.active
+            harms = (one.kind for one in active if not (one.kind.kills or one.kind.pauses))
+            undo = ["heal()"] * any(not kind.operator_action for kind in harms)
+            undo += [f"resume({node!r})" for one in active if one.kind.pauses for node in one.nodes]
             if not undo:
                 raise
             raise TimeoutDuringFault(
@@ -392,21 +324,22 @@ class ScriptedCluster:
     def run(self, node: str, *argv: str, timeout: float = 10.0) -> CommandResult:
         """Run a command on the node, and return its exit code and output."""
         __tracebackhide__ = True
-        host = self._find_host(node)
+        host, checks = self._find_host(node), self._session.checks
+        begun = checks.count_events() - 0.5
         try:
             return self._session.query(lambda run: run.cluster.run(host, argv, timeout))
         except SetupError as error:
             if len(argv) == 1 and " " in str(argv[0]):
                 error.add_note('run() has no shell: pass each word separately, or "sh", "-c", COMMAND')
             raise
+        finally:
+            checks.commands.append((begun, checks.count_events()))
 
     def log(self, node: str) -> str:
-        """Return the node's output so far."""
+        """Return the output of a node or a service so far. That also works after the cluster is closed."""
         __tracebackhide__ = True
-        self._check_nodes([node])
-        return (
-            self._session.faults.environment.result().cluster.get_log_path(node).read_text(errors="replace")
-        )
+        cluster = self._session.faults.environment.result().cluster
+        return cluster.get_log_path(self._find_host(node)).read_text(errors="replace")
 
     # --- Requests
 
@@ -437,6 +370,28 @@ class ScriptedCluster:
         __tracebackhide__ = True
         return self._addresses.open(self._find_host(node), self._choose_port(port, "address"))
 
+    def record(self, node: str, f: str, *arguments: Any, refused: Refusals = ()) -> RecordedCall:
+        """Record a `with` block as one request to the node, so that it is checked like those of `client`.
+
+            def test_recorded_calls_are_checked(cluster):
+                node = cluster.leader()
+                with cluster.record(node, "write", "x", 1):
+                    assert cluster.request(node, "PUT", "/v1/kv/x", 1).json()
+                with cluster.record(node, "read", "x") as call:
+                    call.result = cluster.request(node, "GET", "/v1/kv/x?raw").json()
+
+        `f` and the arguments are those of a client's method: `read(key)`, `write(key, value)`, `delete(key)`,
+        `cas(key, old, new)`, or a function of your model. A read sets `result` to the value, or to None if
+        the key is missing, and a `cas` to whether it has swapped. 1, "1" and b"1" are the same value.
+
+        The request has succeeded if the block ends normally. After an exception its outcome is unknown,
+        unless that is `Refused` or one of the classes in `refused`. The exception is raised in any case. Each
+        thread counts as one client.
+        """
+        __tracebackhide__ = True
+        idle = vars(self._callers).setdefault("idle", [])
+        return RecordedCall(self._session, idle, self._find_host(node), f, arguments, refused)
+
     def request(
         self,
         node: str,
@@ -451,6 +406,7 @@ class ScriptedCluster:
 
         A `body` other than bytes is sent as JSON. `port` defaults to the system's. Raises `Refused` if the
         request was not sent, and `Indeterminate` if no response arrived. The request's body is not stored.
+        The response has `status`, `headers` and `body`, and the methods `text()` and `json()`.
         """
         __tracebackhide__ = True
         node, usual = self._find_host(node), self._choose_port(port, "request")
@@ -460,18 +416,20 @@ class ScriptedCluster:
         self._session.note_secrets(f"{path}\n{json.dumps(all_headers)}\n{content.decode(errors='replace')}")
         operation = RequestOperation(next(self._session.processes), method, None, path)
         sent = content.decode(errors="replace") if isinstance(body, bytes) else body
-        self._bodies[operation.process, False] = copy_as_json(sent)
+        self._session.checks.bodies[operation.process, False] = copy_as_json(sent)
 
         async def send(environment: Environment) -> HttpResponse:
             connection = HttpClient(environment.cluster, node, usual)
             try:
                 received = await connection.request(method, path, content, all_headers)
-                self._bodies[operation.process, True] = copy_as_json(received.text())
+                self._session.checks.bodies[operation.process, True] = copy_as_json(received.text())
                 return received
             finally:
                 await connection.close()
 
-        response: HttpResponse = send_request(self._session, node, f"{method} {path}", operation, send)
+        response: HttpResponse = send_request(
+            self._session, Request(node, f"{method} {path}", operation), send
+        )
         return response
 
     # --- Checks
@@ -494,7 +452,7 @@ class ScriptedCluster:
         function is its method, its argument `[path, body]`, and its result `[status, text]`. Values are JSON,
         and one of more than 64 KiB is replaced by its hash.
         """
-        return build_history(self._session.faults.events.copy(), self._bodies)
+        return self._session.checks.build_history()
 
     def check(self, model: str | type[Model] | Checker = "cas-register") -> Verdict:
         """Check the test's own requests so far, and return the verdict. Raises AssertionError with a proof.
@@ -511,31 +469,25 @@ class ScriptedCluster:
                         cluster.client(follower).read("x")
                 cluster.check()
 
-        By default, each key must be a linearizable register. It starts empty, and only the test writes it, so
-        avoid a background workload's keys. A request without a response may take effect at any later time, or
-        never. `model` may also be:
+        By default, each key must be a linearizable register, whatever the system promises. It starts empty,
+        and only the test writes it, so avoid a background workload's keys. A request without a response may
+        take effect at any later time, or never. `model` may also be:
 
         - another model of linearizability, such as "counter" or "queue", or your subclass of `Model`;
         - a weaker promise for registers: "sessions", "consistent-prefix" or "staleness:SECONDS";
         - a `Checker`, which gets the `history`.
 
-        Raises ValueError for a request that the model lacks. The check also fails if it cannot decide, or if
-        no request has succeeded. The run's report shows a failed check even if the test catches the error.
+        Requests without a key are left out. Raises ValueError for any other that the model lacks. The check
+        also fails if it cannot decide, or if no request has succeeded. The run's report shows a failed check
+        even if the test catches the error. One that fails in another thread always fails the test.
         """
         __tracebackhide__ = True
         session = self._session
-        events = session.faults.events.copy()
-        is_text = isinstance(session.test.system, DescribedSystem) and not session.test.options.client
-        verdict = check_requests(events, self._bodies, session.faults.load_keys, model, is_text=is_text)
         # Hypothesis's first examples are too short to read.
-        if verdict.valid == "valid" and session.is_stored and has_only_written(events):
-            note = "No read succeeded, so check() could not have failed."
-            verdict.details[UNTESTED] = f"{note} {verdict.details.get(UNTESTED, '')}".rstrip()
-        check = RequestCheck(verdict, events[-1].index + 1 if events else 0)
-        with self._lock:
-            if verdict.valid == "invalid" or not (session.check and session.check.verdict.valid == "invalid"):
-                session.check = check
-        if not check.has_passed:
+        verdict = session.checks.check(
+            model, has_address=session.has_given_address, may_warn=session.is_stored
+        )
+        if verdict.valid not in KEPT:
             session.errors.append(error := CheckFailed(verdict))
             raise error
         return verdict
@@ -568,5 +520,15 @@ class ScriptedCluster:
                 raise ValueError(f"there is no node {node!r}, only {', '.join(self.nodes)}{hint}")
 
 
-def _list_dead_nodes(environment: Environment) -> list[str]:
-    return [node for node in environment.cluster.nodes if not environment.cluster.is_process_running(node)]
+@contextmanager
+def _convert_to_value_error() -> Iterator[None]:
+    __tracebackhide__ = True
+    try:
+        yield
+    except NemesisError as error:
+        raise ValueError(str(error)) from None
+
+
+def _is_from_client(error: Exception) -> bool:
+    """Return whether a client library may have raised the error. Python's own show a mistake in the test."""
+    return isinstance(error, OSError) or type(error).__module__.partition(".")[0] not in _OWN_PACKAGES

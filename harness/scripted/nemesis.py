@@ -4,13 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass, field, replace
+from functools import cache
 from random import Random
 from typing import Any
 
-from splitbrain.harness.faults.operations import SCRIPT, SCRIPT_CALL, SCRIPT_END
+from splitbrain.harness.faults.operations import (
+    SCRIPT,
+    SCRIPT_CALL,
+    SCRIPT_END,
+    is_fault_start,
+    parse_fault_name,
+)
+from splitbrain.harness.faults.timeline import FAULTS
 from splitbrain.harness.generator import (
     PENDING,
     Context,
@@ -18,15 +26,14 @@ from splitbrain.harness.generator import (
     Operation,
     Step,
     fill_in_process_and_time,
+    to_generator,
 )
 from splitbrain.harness.generator.core import identify_fault
 from splitbrain.harness.history import NEMESIS, Op
-from splitbrain.harness.test import Environment, Nemesis, Package
+from splitbrain.harness.test import Environment, FaultChartStyle, Nemesis, Package, Test
 from splitbrain.harness.worlds import InjectionError
-from splitbrain.nemesis import FaultTiming, compose, list_nemesis_factories
-
-_KINDS = ("partition", "network", "pause", "kill")
-"""The kinds of fault that a test can inject, in the order in which they are healed."""
+from splitbrain.nemesis import FaultTiming
+from splitbrain.nemesis.catalogue import list_all_factories
 
 ClusterAction = Callable[[Environment], Awaitable[Any]]
 
@@ -38,25 +45,24 @@ class PendingOperation:
     f: str
     value: Any = None
     work: ClusterAction | None = None
-    """What to do instead of the built-in nemesis's operation. Its result is the value of the completion."""
+    """Performs a request, or the end. Its result is the value of the completion."""
+    nemesis: Nemesis | None = None
+    """Performs the operation of a fault."""
+    key: int | str | None = None
+    """The `fault_id` of its events, which tells them from those of overlapping operations."""
     done: Future[Any] = field(default_factory=Future)
-    number: int | None = None
-    """The `fault_id` of a request, which tells its events from those of overlapping ones."""
 
 
 class ScriptedFaults:
     """The queue of a test's operations. It is both the nemesis that performs them and its generator."""
 
-    def __init__(self, nodes: int, capabilities: frozenset[str]) -> None:
-        timing, factories = FaultTiming(time_limit=1.0), list_nemesis_factories()
-        packages = [factories[kind](nodes, timing, Random(0), capabilities) for kind in _KINDS]
-        self._package = compose(packages, name=SCRIPT, skipped={})
-        self._nemesis: Nemesis = self._package.nemesis
-        self.fs = self._nemesis.fs | {SCRIPT_CALL, SCRIPT_END}
+    fs = FAULTS | {SCRIPT_CALL, SCRIPT_END}
+
+    def __init__(self, test: Test) -> None:
+        self._test = test
         self.environment: Future[Environment] = Future()
         """Done once the system is ready."""
         self.loop: asyncio.AbstractEventLoop | None = None
-        self.paused: list[str] = []
         self.events: list[Op] = []
         """The events of the test's own operations."""
         self.load_keys: set[str] = set()
@@ -66,16 +72,25 @@ class ScriptedFaults:
         self._waiting: list[PendingOperation] = []
         self._begun: dict[int | str | None, PendingOperation] = {}
         self._numbers = itertools.count(1)
+        self._latest: dict[str, Nemesis] = {}
+        """For each kind, the nemesis that started last. It performs the final heal."""
 
-    def build_package(self) -> Package:
-        return replace(
-            self._package, nemesis=self, generator=self, capabilities=frozenset(), asked=(), series=()
+    def build_package(self, prepared: Sequence[Package]) -> Package:
+        """Return the run's package. The world is set up for the faults of `prepared`."""
+        marks = (*_list_built_in_marks(), *(mark for one in prepared for mark in one.marks))
+        return Package(
+            SCRIPT,
+            frozenset[str]().union(*(one.capabilities for one in prepared)),
+            nemesis=self,
+            generator=self,
+            final_generator=_FinalHeal(self._latest),
+            marks=tuple(dict.fromkeys(marks)),
         )
 
     def submit(self, pending: PendingOperation) -> None:
         """Queue an operation. Any thread may call this."""
         if pending.f == SCRIPT_CALL:
-            pending.number = next(self._numbers)
+            pending.key = next(self._numbers)
         self._waiting.append(pending)
 
     def attach(self, environment: Environment, end_main_phase: Callable[[], None]) -> None:
@@ -94,16 +109,16 @@ class ScriptedFaults:
             return None
         if (pending := self._find_next()) is None:
             return PENDING
-        operation = identify_fault(Operation(pending.f, pending.value), pending.number, None)
+        operation = identify_fault(Operation(pending.f, pending.value), pending.key, None)
         filled = fill_in_process_and_time(operation, context)
         return (filled, self) if isinstance(filled, Operation) else PENDING
 
     def _find_next(self) -> PendingOperation | None:
-        """Return the first operation that may begin. Faults take turns, and the end waits for everything."""
+        """Return the first operation that may begin. The end waits for all others."""
         for pending in self._waiting.copy():
             if pending.f == SCRIPT_END:
                 return None if self._begun else pending
-            if pending.number not in self._begun:
+            if pending.key not in self._begun:
                 return pending
         return None
 
@@ -113,9 +128,9 @@ class ScriptedFaults:
         if event.f != SCRIPT_END:
             self.events.append(event)
         if (pending := self._begun.pop(event.fault_id, None)) is None:
-            pending = next(one for one in self._waiting.copy() if one.number == event.fault_id)
+            pending = next(one for one in self._waiting.copy() if one.key == event.fault_id)
             self._waiting.remove(pending)
-            self._begun[pending.number] = pending
+            self._begun[pending.key] = pending
             return self
         if pending.f == SCRIPT_END:
             self._has_ended = True
@@ -129,13 +144,36 @@ class ScriptedFaults:
     # --- Nemesis
 
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
-        if (pending := self._begun.get(operation.key)) is not None and (work := pending.work) is not None:
-            pending.work = None  # the final heal may begin before it ends
-            return await work(environment)
-        if operation.f == SCRIPT_END:
-            return operation.value
-        if operation.f == "stop-pause":  # the final heal; the test's own pauses bypass the built-in nemesis
-            nodes, self.paused = self.paused, []
-            await asyncio.gather(*map(environment.cluster.resume, nodes))
-            return {"nodes": nodes}
-        return await self._nemesis.invoke(environment, operation)
+        kind, pending = parse_fault_name(operation.f), self._begun.get(operation.key)
+        if pending is None or pending.f != operation.f:  # the final heal
+            return await self._latest[kind].invoke(environment, operation)
+        if pending.nemesis is None:
+            assert pending.work is not None
+            return await pending.work(environment)
+        if is_fault_start(operation.f):
+            self._latest[kind] = pending.nemesis
+        if not self._test.has_load:  # the system's promise says whether a power cut must find data
+            promises = self._test.system.promises(self._test.options)
+            environment = replace(environment, data_promise=promises.get("register"))
+        return await pending.nemesis.invoke(environment, operation)
+
+
+@dataclass(frozen=True)
+class _FinalHeal:
+    """A generator of one stop for each kind of fault that the test has used, in the usual order."""
+
+    kinds: dict[str, Nemesis]
+
+    def op(self, context: Context) -> Step:
+        order = {kind: position for position, kind in enumerate(list_all_factories())}
+        kinds = sorted(self.kinds, key=lambda kind: order.get(kind, -1))
+        return to_generator([Operation(f"stop-{kind}") for kind in kinds]).op(context)
+
+    def update(self, context: Context, event: Op) -> Generator:
+        return self
+
+
+@cache
+def _list_built_in_marks() -> list[FaultChartStyle]:
+    timing, factories = FaultTiming(time_limit=1.0), list_all_factories().values()
+    return [mark for factory in factories for mark in factory(3, timing, Random(0), frozenset()).marks]

@@ -6,6 +6,7 @@ import os
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -29,17 +30,11 @@ from splitbrain.harness.worlds.catalogue import get_world_traits
 
 TIME_LIMIT_SECONDS = 3600.0
 """The default limit of a test's length."""
+FAULTS = "faults"
+"""The keyword for the faults that the world is set up for. It is no option of a run."""
 
 _WITHOUT_ADAPTER = "splitbrain.harness.systems.described.system:DescribedSystem"
-_OF_GENERATED_RUNS = (
-    "nemesis",
-    "interval",
-    "fault-duration",
-    "moment",
-    "upgrade-to",
-    "speed",
-    "stop-on-violation",
-)
+_OF_GENERATED_RUNS = ("nemesis", "interval", "fault-duration", "moment", "speed")
 """The options that a scripted test has no use for. Other tests of the session may."""
 _OF_SESSIONS = ("nightly", "plan", "budget", "again", "trust")
 _IGNORED = tuple(f"--{name}" for name in ("workload", "time-limit", *_OF_GENERATED_RUNS, *_OF_SESSIONS))
@@ -81,7 +76,7 @@ def merge_options(keywords: Mapping[str, Any], directory: Path, given: Sequence[
 
     Files are relative to `directory`. `who` names the receiver of the keywords in an error.
     """
-    named = {name.replace("_", "-"): value for name, value in keywords.items()}
+    named = {name.replace("_", "-"): value for name, value in keywords.items() if name != FAULTS}
     words = [word for name, value in named.items() for word in _format_keyword(name, value, directory, who)]
     if named.keys() & PROJECT_FIELDS or any(read_options(one).project for one in _command_lines[-1:]):
         words.insert(0, f"--system={_WITHOUT_ADAPTER}")
@@ -90,7 +85,7 @@ def merge_options(keywords: Mapping[str, Any], directory: Path, given: Sequence[
         raise WrongOption(f"a scripted test needs real processes, or else --world=sim: {why_simulated}")
     if not ((traits := get_world_traits(options.world)).has_processes or traits.is_simulated):
         raise WrongOption(f"a scripted test needs real processes: leave out --world={options.world}")
-    validate.validate_options(options)
+    validate.validate_options(replace(options, nemesis="upgrade") if options.upgrade_to else options)
     return options
 
 
@@ -114,8 +109,13 @@ def _format_keyword(name: str, value: Any, directory: Path, who: str) -> list[st
     options = {
         option.name: option for option in TABLE if option.name not in (*_OF_GENERATED_RUNS, *_OF_SESSIONS)
     }
+    if name == "nemesis":
+        raise WrongOption(
+            f"{who} has no keyword 'nemesis'; write `with cluster.fault({value!r}):` in the test"
+        )
     if name not in options:
-        raise WrongOption(f"{who} has no keyword {name!r}; there are {', '.join(options).replace('-', '_')}")
+        known = ", ".join([FAULTS, *options]).replace("-", "_")
+        raise WrongOption(f"{who} has no keyword {name!r}; there are {known}")
     if name in PROJECT_FIELDS and isinstance(value, list | tuple):
         value = [os.path.relpath(directory / one) for one in value]
     elif name in PROJECT_FIELDS or (name == "system" and is_system_file(str(value))):

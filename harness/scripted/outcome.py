@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 import re
+import sys
 import traceback
 from collections.abc import Collection
 from pathlib import Path
 from typing import Any
+from unittest import TestCase
 
 import pytest
 
+from splitbrain import _pytest_setup
 from splitbrain.harness.scripted.checking import CheckFailed
 from splitbrain.harness.scripted.cluster import TimeoutDuringFault, WaitTimeout
+from splitbrain.harness.scripted.session import list_running_sessions
 
 _FAILURE_MAX = 2000
 
@@ -23,7 +27,8 @@ def describe_outcome(error: BaseException | None, file: Path, own: Collection[Ex
     if isinstance(error, TimeoutDuringFault):
         return {"unfinished": str(error)[:_FAILURE_MAX]}
     # pytest-timeout has no exception of its own.
-    is_aborted = isinstance(error, pytest.xfail.Exception) or str(error).startswith("Timeout")
+    modules = {frame.f_globals.get("__name__") for frame, _ in traceback.walk_tb(error.__traceback__)}
+    is_aborted = isinstance(error, pytest.xfail.Exception) or "pytest_timeout" in modules
     if isinstance(error, AssertionError) or (isinstance(error, pytest.fail.Exception) and not is_aborted):
         text = re.sub(r"\x1b\[[\d;]*m", "", str(error)).partition("\n +  where")[0] or "an assertion failed"
         frames = [one for one in traceback.extract_tb(error.__traceback__) if one.filename == str(file)]
@@ -31,3 +36,28 @@ def describe_outcome(error: BaseException | None, file: Path, own: Collection[Ex
             text = f"At {file.name}:{frame.lineno}: {text}\n(the line is `{frame.line}`)"
         return {"failure": text[:_FAILURE_MAX], "timeout": isinstance(error, WaitTimeout)}
     return {"unfinished": f"{type(error).__name__}: {error}"[:_FAILURE_MAX]}
+
+
+def note_report(report: pytest.TestReport, item: pytest.Item, call: pytest.CallInfo[None]) -> None:
+    """Tell the open clusters that a test has used of its failure, or of a subtest's."""
+    for session in list_running_sessions():
+        if session.was_used and report.failed and call.excinfo is not None and not session.failure:
+            outcome = describe_outcome(call.excinfo.value, item.path, session.errors)
+            session.failure = {**outcome, "test": item.name} if outcome.get("failure") else {}
+        session.is_examined = (session.is_examined or report.failed) and call.when != "teardown"
+        session.was_used &= call.when != "teardown"
+
+
+def find_unittest_error() -> BaseException | None:
+    """Return the first error of the running `TestCase`. unittest records it, and lets no caller see it."""
+    if (test := _pytest_setup.running_test) is not None:  # pytest's item is the test's `TestResult`
+        return next((one.value for one in getattr(test.item, "_excinfo", None) or ()), None)
+    for frame, _ in traceback.walk_stack(sys._getframe()):
+        if frame.f_code is TestCase.run.__code__:
+            case, result = frame.f_locals["self"], frame.f_locals["result"]
+            for name, kind in (("failures", AssertionError), ("errors", RuntimeError)):
+                for failed, text in getattr(result, name, ()):
+                    if getattr(failed, "test_case", failed) is case:  # a subtest has a `test_case`
+                        # The lines of a formatted traceback are indented, except for the error.
+                        return kind(re.split(r"\n(?=\S)", text, maxsplit=1)[-1].strip())
+    return None

@@ -31,10 +31,18 @@ _WITHOUT_RESULT = ("write", "cas", "add", "enqueue")
 
 
 @dataclass
-class _Connection:
+class Connection:
+    """A client of the test, with the process that it is in the history."""
+
     process: int
     client: Any = None
     first_process: int | None = None
+
+    def continue_as(self, process: int) -> None:
+        """Take a new process, because the last request of the old one may still take effect."""
+        if self.first_process is None:
+            self.first_process = self.process
+        self.process = process
 
     async def close(self) -> None:
         client, self.client = self.client, None
@@ -53,7 +61,7 @@ class BlockingClient:
     def __init__(self, session: Session, node: str) -> None:
         self._session = session
         self._node = node
-        self._idle: list[_Connection] = []
+        self._idle: list[Connection] = []
 
     def __repr__(self) -> str:
         return f"client({self._node!r})"
@@ -75,7 +83,7 @@ class BlockingClient:
         try:
             connection = self._idle.pop()
         except IndexError:
-            connection = _Connection(next(session.processes))
+            connection = Connection(next(session.processes))
             session.cleanups.append(connection.close)
 
         async def perform(environment: Environment) -> Any:
@@ -92,21 +100,19 @@ class BlockingClient:
                 raise
 
         text = f"{name}({', '.join(map(repr, arguments))})"
-        operation = None if name == "close" else _build_operation(connection, name, arguments)
+        operation = None if name == "close" else build_operation(connection, name, arguments)
         try:
-            result = send_request(session, self._node, text, operation, perform)
+            result = send_request(session, Request(self._node, text, operation), perform)
         except Exception as error:
             if connection.client is None or not isinstance(error, Refused):
-                if connection.first_process is None:
-                    connection.first_process = connection.process
-                connection.process = next(session.processes)  # the old one's request may still take effect
+                connection.continue_as(next(session.processes))
             self._idle.append(connection)
             raise
         self._idle.append(connection)
         return result
 
 
-def _build_operation(connection: _Connection, method: str, arguments: Sequence[Any]) -> RequestOperation:
+def build_operation(connection: Connection, method: str, arguments: Sequence[Any]) -> RequestOperation:
     """Return the operation of a client's `method(key, *values)`."""
     values, f = list(arguments), _FUNCTIONS.get(method, method)
     key = copy_as_json(str(values.pop(0))) if values else None
@@ -128,13 +134,43 @@ def copy_as_json(value: Any) -> Any:
     return f"<{len(encoded)} bytes, SHA-256 {hashlib.sha256(encoded).hexdigest()[:16]}>"
 
 
-def send_request(
-    session: Session, node: str, text: str, operation: RequestOperation | None, work: ClusterAction
-) -> Any:
+@dataclass(frozen=True)
+class Request:
+    """One request of the test. It gives the values of its events in the history."""
+
+    node: str
+    text: str
+    operation: RequestOperation | None
+
+    def describe(self) -> dict[str, Any]:
+        operation = msgspec.to_builtins(self.operation)
+        return {"node": self.node, "call": self.text[:_SHOWN_MAX], "operation": operation}
+
+    def describe_failure(self, failure: Exception) -> dict[str, Any]:
+        kind = "fail" if isinstance(failure, Refused) else "info"
+        code, _ = get_code_and_status(failure)
+        return {**self.describe(), "type": kind, "result": str(failure), **({"code": code} if code else {})}
+
+    def describe_result(self, result: Any) -> dict[str, Any]:
+        shown = f"{result.status} {result.text()}" if isinstance(result, HttpResponse) else repr(result)
+        event, operation = {**self.describe(), "type": "ok", "result": shown[:_SHOWN_MAX]}, self.operation
+        if operation is None:
+            return event
+        if operation.f == "cas" and not result:
+            return {**event, "type": "fail", "code": ErrorCode.MISMATCH}
+        if operation.f in _WITHOUT_RESULT and (result is None or operation.f != "add"):  # a set's has one
+            return event
+        if isinstance(result, HttpResponse):
+            value = result.status
+        else:
+            value = copy_as_json(result.value if isinstance(result, VersionedValue) else result)
+        return {**event, "operation": msgspec.to_builtins(msgspec.structs.replace(operation, value=value))}
+
+
+def send_request(session: Session, request: Request, work: ClusterAction) -> Any:
     """Perform a request of the test, and record it in the history. Its exception is raised in the test."""
     __tracebackhide__ = True
     timeout = session.test.operation_timeout
-    request = {"node": node, "call": text[:_SHOWN_MAX], "operation": msgspec.to_builtins(operation)}
     result: Any = None
     failure: Exception | None = None
 
@@ -147,29 +183,9 @@ def send_request(
             failure = Indeterminate(f"no answer within {timeout:g} s")
         except Exception as error:
             failure = error
-        if failure is not None:
-            kind = "fail" if isinstance(failure, Refused) else "info"
-            code, _ = get_code_and_status(failure)
-            return {**request, "type": kind, "result": str(failure), **({"code": code} if code else {})}
-        shown = f"{result.status} {result.text()}" if isinstance(result, HttpResponse) else repr(result)
-        return {**request, "type": "ok", "result": shown[:_SHOWN_MAX], **_describe_result(operation, result)}
+        return request.describe_result(result) if failure is None else request.describe_failure(failure)
 
-    session.perform(PendingOperation(SCRIPT_CALL, request, perform))
+    session.perform(PendingOperation(SCRIPT_CALL, request.describe(), perform))
     if failure is not None:
         raise failure.with_traceback(None)
     return result
-
-
-def _describe_result(operation: RequestOperation | None, result: Any) -> dict[str, Any]:
-    """Return the fields in which the completion of a request differs for a model."""
-    if operation is None:
-        return {}
-    if operation.f == "cas" and not result:
-        return {"type": "fail", "code": ErrorCode.MISMATCH}
-    if operation.f in _WITHOUT_RESULT and (result is None or operation.f != "add"):  # a set's has a result
-        return {}
-    if isinstance(result, HttpResponse):
-        value = result.status
-    else:
-        value = copy_as_json(result.value if isinstance(result, VersionedValue) else result)
-    return {"operation": msgspec.to_builtins(msgspec.structs.replace(operation, value=value))}

@@ -6,32 +6,42 @@ import asyncio
 import atexit
 import itertools
 import math
+import sys
 import threading
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, wait
-from contextlib import ExitStack, nullcontext
+from contextlib import ExitStack, nullcontext, suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
-from typing import Any, TextIO, TypeVar
+from typing import Any, TextIO, TypeVar, cast
 
 import msgspec
+import pytest
 
-from splitbrain.checkers.script import RequestCheck
+from splitbrain import _pytest_setup
 from splitbrain.harness import assembly
 from splitbrain.harness.campaigns import index
-from splitbrain.harness.execution import Destination, TestSupervisor, run_in_store
+from splitbrain.harness.execution import Destination, run_in_store
 from splitbrain.harness.faults.operations import SCRIPT, SCRIPT_END
+from splitbrain.harness.faults.plan import NemesisError
+from splitbrain.harness.faults.plan_text import parse_plan
 from splitbrain.harness.history import History
+from splitbrain.harness.options import WrongOption
 from splitbrain.harness.runner import Run, run_and_check
+from splitbrain.harness.scripted.checking import CheckFailed, RequestChecks
+from splitbrain.harness.scripted.examination import ScriptSupervisor, await_inspection, will_open_debugger
+from splitbrain.harness.scripted.fault_text import find_named_kinds, list_declared_faults, prepare_faults
 from splitbrain.harness.scripted.nemesis import PendingOperation, ScriptedFaults
 from splitbrain.harness.scripted.turns import SANDBOX_LOCK, Turns
 from splitbrain.harness.secrecy.context import list_request_secrets
 from splitbrain.harness.secrecy.process import get_run_secrets
 from splitbrain.harness.store import KEPT, Results, TestRecord
 from splitbrain.harness.test import Environment
+from splitbrain.harness.verdict import Verdict
 from splitbrain.harness.workers.interrupts import stop_on_sigterm
-from splitbrain.harness.worlds import InjectionError, World
+from splitbrain.harness.worlds import InjectionError, SetupError, World
 from splitbrain.harness.worlds.netns.cluster import Netns
 from splitbrain.harness.worlds.sim import Sim
 
@@ -42,25 +52,69 @@ _SECOND_THREAD = (
     "a second thread has called a simulated cluster, whose runs would then not repeat; "
     "use one thread, or real processes"
 )
+_running: list[Session] = []
 
 
 class RunEnded(InjectionError):
     """The run ended before the test did, for example because the system did not start."""
 
 
+class _Terminal:
+    """The output of a run. It outlasts a test's own capture, and no line of progress can end the run."""
+
+    def __init__(self) -> None:
+        test = _pytest_setup.running_test
+        self._stream = sys.stdout if test is None else test.output
+
+    def write(self, text: str) -> None:
+        with suppress(ValueError, OSError):
+            self._stream.write(text)
+
+    def flush(self) -> None:
+        with suppress(ValueError, OSError):
+            self._stream.flush()
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._stream, name)
+
+
+def list_running_sessions() -> list[Session]:
+    """Return the sessions of this process that have started and not finished."""
+    return _running.copy()
+
+
 class Session:
     """One run. Its methods are for the test's threads, and block."""
 
-    def __init__(self, record: TestRecord, world: World, root: Path, terminal: TextIO) -> None:
-        """Prepare the run of `record`, whose nemesis must be "none". Raises `registry.UnknownName`."""
-        self.faults = ScriptedFaults(len(record.nodes), world.capabilities)
-        self.test = replace(assembly.build_test(record), nemesis=self.faults.build_package())
+    def __init__(
+        self, record: TestRecord, world: World, root: Path, declared: Any, files: Iterable[Path]
+    ) -> None:
+        """Prepare the run of `record`, whose nemesis must be "none". Raises UnknownName or WrongOption.
+
+        The world is set up for the `declared` faults, or if that is None, for those that the `files` name.
+        """
+        test = assembly.build_test(record)
+        try:
+            texts = find_named_kinds(files) if declared is None else list_declared_faults(declared)
+            record, prepared = prepare_faults(texts, test, record, world, is_declared=declared is not None)
+        except (NemesisError, SetupError) as error:
+            raise WrongOption(f"faults: {error}") from None
+        self.prepared_kinds = {fault.kind for text in texts for fault in parse_plan(text).faults}
+        self.faults = ScriptedFaults(test)
+        self.test = replace(test, nemesis=self.faults.build_package(prepared))
+        self.checks = RequestChecks(self.test, self.faults)
         self.record = msgspec.structs.replace(record, nemesis=SCRIPT)
         self.world = world
         if isinstance(world, Netns):
             world.has_unique_addresses = True  # the test's own clients may follow those of two clusters
         self.cleanups: list[Callable[[], Awaitable[None]]] = []
         """What to do on the run's thread when the test ends."""
+        self.open_calls: set[Callable[[], None]] = set()
+        """For each recorded call that is under way, what ends it as unknown."""
+        self.postponed: list[Callable[[], None]] = []
+        """The ends of the faults whose blocks an exception has left. They wait for the test's next call, so
+        that the user can examine the faults if that exception fails the test."""
+        self.is_examined = False
         self.review: Callable[[History, Results], bool] = lambda history, results: True
         """The run's `Destination.review`."""
         self.close: Callable[[BaseException | None], None] = lambda error: None
@@ -70,8 +124,6 @@ class Session:
         """False for an example that Hypothesis may discard, or will repeat if it fails."""
         self.processes = itertools.count(_FIRST_PROCESS_BESIDE_LOAD if self.test.has_load else 0)
         """The numbers that the test's connections have as processes of a history."""
-        self.check: RequestCheck | None = None
-        """The latest check of the test's requests that found a violation, or else the latest of all."""
         self.errors: list[Exception] = []
         """The failed checks and early ends that this run has raised. A test may have several clusters."""
         self.failure: dict[str, Any] = {}
@@ -81,13 +133,15 @@ class Session:
         self.was_used = False
         self.has_finished = False
         self._was_misused = False
+        self._has_checked_promise = False
         self._signals = ExitStack()
         self._directory: Path | None = None
         self._turns = Turns(world) if isinstance(world, Sim) else None
         self._lock = nullcontext() if self._turns is None else SANDBOX_LOCK
         self._outcome: Future[tuple[Path, Results]] = Future()
+        self.terminal = cast("TextIO", _Terminal())
         self._thread = threading.Thread(
-            target=self._run, args=(world, root, terminal), name="splitbrain", daemon=True
+            target=self._run, args=(world, root, self.terminal), name="splitbrain", daemon=True
         )
 
     def _run(self, world: World, root: Path, terminal: TextIO) -> None:
@@ -99,7 +153,7 @@ class Session:
             directory, results = run_in_store(
                 run,
                 Destination(root, began=self._note_directory, review=self.review),
-                TestSupervisor(terminal),
+                ScriptSupervisor(terminal, self.record.stop_on_violation),
             )
             index.update_or_print_error(directory.parents[1], terminal)
             self._outcome.set_result((directory, results))
@@ -122,7 +176,7 @@ class Session:
         with self._lock, ExitStack() as signals:
             signals.enter_context(stop_on_sigterm())
             self._thread.start()
-            atexit.register(self._finish_at_exit)
+            _running.append(self)
             try:
                 self._await(self.faults.environment)
                 self.query(lambda _: asyncio.sleep(0))  # a simulation stands still afterwards
@@ -130,25 +184,37 @@ class Session:
                 self._submit_end({"unfinished": f"{type(error).__name__} during the set-up"})
                 if turns is not None:  # until it ends, its sandbox has this process's environment and streams
                     self._thread.join()
+                _running.remove(self)
+                atexit.register(self._thread.join)
                 raise
             self._signals = signals.pop_all()
 
-    def perform(self, pending: PendingOperation) -> Any:
-        """Perform an operation, and return the value that the history has for it. Raises InjectionError."""
-        __tracebackhide__ = True
+    def perform(self, pending: PendingOperation, until: Future[Any] | None = None) -> Any:
+        """Perform an operation, and return the value that the history has for it. Raises InjectionError.
 
-        async def perform_in_turn(environment: Environment) -> Any:
-            self.faults.submit(pending)
-            return await asyncio.wrap_future(pending.done)
+        With `until`, wait only for that future.
+        """
+        __tracebackhide__ = True
+        return self.wait_for(until or pending.done, partial(self.faults.submit, pending))
+
+    def wait_for(self, future: Future[_Result], begin: Callable[[], None] = lambda: None) -> _Result:
+        """Call `begin`, and let the cluster run until the future is done."""
+        __tracebackhide__ = True
+        self.catch_up()
+
+        async def wait_in_turn(environment: Environment) -> _Result:
+            begin()
+            return await asyncio.wrap_future(future)
 
         if self._turns is not None:
-            return self.query(perform_in_turn)
-        self.faults.submit(pending)
-        return self._await(pending.done)
+            return self.query(wait_in_turn)
+        begin()
+        return self._await(future)
 
     def query(self, work: Callable[[Environment], Awaitable[_Result]]) -> _Result:
         """Run `work` on the run's thread, without recording it."""
         __tracebackhide__ = True
+        self.catch_up()
 
         async def run_work() -> _Result:
             return await work(self.faults.environment.result())
@@ -176,6 +242,7 @@ class Session:
     def sleep(self, seconds: float) -> None:
         """Let the cluster run for some time."""
         __tracebackhide__ = True
+        self.catch_up()
         if self._turns is None:
             time.sleep(seconds)
             return
@@ -183,21 +250,73 @@ class Session:
         for _ in range(steps):
             self.query(lambda _: asyncio.sleep(seconds / steps))
 
+    def will_examine(self, error: BaseException | None) -> bool:
+        """Return whether the cluster would stay up for the user if this error ended the test."""
+        is_wanted = self.is_final and (self.record.stop_on_violation or will_open_debugger())
+        return is_wanted and isinstance(error, Exception | pytest.fail.Exception)
+
+    def catch_up(self) -> None:
+        """End the postponed faults, because the test has gone on."""
+        __tracebackhide__ = True
+        if self.postponed and not self.is_examined:
+            due, self.postponed = self.postponed, []
+            for undo in due:
+                undo()
+
+    def examine(self, error: BaseException | None) -> BaseException | None:
+        """Let the user look at the cluster, if the test has failed and an option asks for that.
+
+        Return the failure if pytest's debugger will open on it. The run must then not end before teardown.
+        """
+        __tracebackhide__ = True
+        if self._outcome.done() or not self.will_examine(error or AssertionError()):
+            return None
+        may_debug, self.is_examined = will_open_debugger(), True
+        if error is None and not self.failure and (verdict := self._check_promise()) is not None:
+            error = CheckFailed(verdict)
+            if may_debug:
+                self.errors.append(error)
+        if may_debug and error is not None:
+            return error
+        exits = self.faults.environment.result().cluster.exits
+        crashes = (f"{one.node} has exited" for one in exits if not one.expected)
+        why = str(error or self.failure.get("failure") or next(crashes, "")).partition("\n")[0]
+        if (why or error) and self._turns is None:
+            with suppress(KeyboardInterrupt, RunEnded):
+                self.query(lambda environment: await_inspection(why, environment.cluster))
+        return None
+
     def finish(self, outcome: dict[str, Any]) -> tuple[Path, Results]:
         """End the run, and return its directory and results. `outcome` is the value of `script-end`."""
         self.has_finished = True
-        atexit.unregister(self._finish_at_exit)
+        with suppress(ValueError):
+            _running.remove(self)
+        outcome = outcome | self.failure
         if self._was_misused and not outcome.get("failure"):  # that thread's exception may have gone unseen
             outcome = {"unfinished": _SECOND_THREAD}
-        if self.check is not None:
-            outcome = {**outcome, "check": self.check.encode()}
         with self._signals, self._lock:
-            self._submit_end(outcome)
+            try:
+                if not outcome.get("failure"):  # a failed assertion gives the failure its name
+                    self._check_promise()
+            finally:
+                check = self.checks.latest
+                self._submit_end(outcome if check is None else {**outcome, "check": check.encode()})
             return self._outcome.result()
 
+    def _check_promise(self) -> Verdict | None:
+        if self._has_checked_promise:
+            return None
+        self._has_checked_promise = True
+        return self.checks.check_promise(has_address=self.has_given_address)
+
     def has_unreported_failure(self, results: Results) -> bool:
-        """Return whether the run has not passed, for another reason than one that a test has seen."""
-        was_seen = self.failure or (self.check is not None and not self.check.has_passed)
+        """Return whether the run has not passed, for another reason than one that a test has seen.
+
+        The test is in the calling thread. It may never have got another thread's exception.
+        """
+        check, thread = self.checks.latest, threading.current_thread()
+        seen = [one.verdict for one in self.errors if isinstance(one, CheckFailed) and one.thread is thread]
+        was_seen = self.failure or (check is not None and any(one is check.verdict for one in seen))
         if results.outcome in KEPT or not was_seen or self._was_misused:
             return results.outcome not in KEPT
         failed = [one for one in results.verdicts if one.valid not in KEPT]
@@ -208,13 +327,11 @@ class Session:
             await asyncio.gather(*(cleanup() for cleanup in self.cleanups), return_exceptions=True)
             return outcome
 
+        for abandon in self.open_calls.copy():  # the end waits for every operation
+            abandon()
         self.faults.submit(PendingOperation(SCRIPT_END, work=end_script))
         if self._turns is not None:
             self._turns.end()
-
-    def _finish_at_exit(self) -> None:
-        if self._thread.is_alive():
-            self.finish({"unfinished": "the program ended without closing the cluster"})
 
     def _await(self, future: Future[_Result]) -> _Result:
         __tracebackhide__ = True

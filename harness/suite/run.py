@@ -5,10 +5,10 @@ from __future__ import annotations
 import shlex
 import sys
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import redirect_stdout, suppress
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TextIO, cast
 
 import pytest
 from msgspec.structs import replace
@@ -45,6 +45,22 @@ FALLBACK = "splitbrain_fallback"
 _LARGE_BYTES = 100_000_000
 _NOTABLE_OUTAGE_SECONDS = 5.0
 """A shorter outage is an ordinary failover, which only `-v` shows."""
+
+
+class _OnNewLine:
+    """A stream that ends pytest's line of dots before its first text, and leaves it alone if none comes."""
+
+    def __init__(self, stream: TextIO) -> None:
+        self._stream, self._start = stream, "\n"
+
+    def write(self, text: str) -> int:
+        if text:
+            start, self._start = self._start, ""
+            self._stream.write(start + text)
+        return len(text)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._stream, name)
 
 
 class PromiseTestRun:
@@ -115,10 +131,9 @@ class PromiseTestRun:
 
         gate = read_gate_or_exit(self._config, self._record.system)
         capture: Any = self._config.pluginmanager.getplugin("capturemanager")
-        with capture.global_and_fixture_disabled():
+        with capture.global_and_fixture_disabled(), redirect_stdout(cast("TextIO", _OnNewLine(sys.stdout))):
             # Release stdin too: a cluster that is kept for inspection waits for Enter.
             capture.suspend_global_capture(in_=True)
-            sys.stdout.write("\n")
             finished = None if self._background is None else self._background.follow(sys.stdout)
             if self._background is not None and finished is None:
                 sys.stdout.write(f"{self._record.name} had no result in the background. Repeating it.\n")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import sys
 from pathlib import Path
 from typing import Any
 
@@ -18,7 +17,7 @@ from splitbrain.harness.run.share_hint import explain_missing_path
 from splitbrain.harness.scripted import options as scripted_options
 from splitbrain.harness.scripted.checking import CheckFailed
 from splitbrain.harness.scripted.cluster import ScriptedCluster
-from splitbrain.harness.scripted.outcome import describe_outcome
+from splitbrain.harness.scripted.outcome import describe_outcome, find_unittest_error
 from splitbrain.harness.scripted.session import RunEnded, Session
 from splitbrain.harness.suite.gate import read_gate_or_exit
 from splitbrain.harness.suite.run import explain_failure, record_outcome, xfail_if_open
@@ -38,6 +37,7 @@ class ScriptedTestRun:
             raise pytest.fail.Exception(f"splitbrain: {error}", pytrace=False) from None
         self._gate = read_gate_or_exit(item.config, self._session.record.system)
         self._missing_path: str | None = None
+        self._error: BaseException | None = RuntimeError("the test was not called")
         self._session.review = self._review
         self.cluster = ScriptedCluster(self._session)
         try:
@@ -49,6 +49,23 @@ class ScriptedTestRun:
         else:
             return
         pytest.fail(failure or "the run ended before the test began", pytrace=False)
+
+    def end_test(self, error: BaseException | None) -> None:
+        """End the run with the test's function, and fail a test that has raised nothing if the run has."""
+        cluster = self.cluster  # noqa: F841 (for the debugger, which opens here)
+        self._error = error or find_unittest_error()
+        if (failure := self._session.examine(self._error)) is not None:
+            self._error, is_new = failure, failure is not self._error
+            if is_new:
+                raise failure
+            return
+        message = self.finish(self._error)
+        if message is not None and self._error is None:
+            pytest.fail(message, pytrace=False)
+
+    def close(self) -> None:
+        """End the run at the fixture's teardown, if the test was not called or has been debugged."""
+        self.finish(self._error)
 
     def finish(self, error: BaseException | None) -> str | None:
         """End the run, and return a message if it has failed. `error` is what the test has raised.
@@ -102,4 +119,5 @@ def _prepare_session(item: pytest.Item) -> Session:
     name = f"{os.path.relpath(item.path)}::{item.nodeid.partition('::')[2]}"
     command = [*rerun.reconstruct_pytest_command([name], load_plugin=False), *given]
     record = scripted_options.build_record(options, item.name, command)
-    return Session(record, resolve.build_world(options), Path(options.store), sys.stdout)
+    declared = keywords.get(scripted_options.FAULTS)
+    return Session(record, resolve.build_world(options), Path(options.store), declared, [item.path])

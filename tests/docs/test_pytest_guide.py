@@ -2,7 +2,6 @@
 
 import inspect
 import re
-import shutil
 import textwrap
 
 import pytest
@@ -20,7 +19,7 @@ def list_blocks(page, language="python"):
     return re.findall(rf"^```{language}\n(.*?)^```", page.read_text(), re.M | re.S)
 
 
-REDIS, THREADS, SHARED, MACHINE, PROMISE = list_blocks(GUIDE)
+REDIS, SHARED, MACHINE, PROMISE = list_blocks(GUIDE)
 
 
 def run_example(directory, source, *options):
@@ -45,7 +44,7 @@ def extract_example(owner):
 )
 def test_the_readmes_test_fails_only_with_the_bug(tmp_path, request, options):
     (source,) = list_blocks(ROOT / "README.md")
-    assert len(source.splitlines()) <= 12
+    assert len(source.splitlines()) <= 12 and "check()" not in source
     if "sim" not in options:
         request.getfixturevalue("real_processes")
     require_programs(*["etcd"] * ("etcd" in options))
@@ -61,24 +60,18 @@ def test_redis_loses_the_write(tmp_path):
     require_programs("redis-server")
     output = run_example(tmp_path, REDIS)
     assert "Lost write" in output and "1 failed" in output, output
-
-
-@nightly
-@pytest.mark.usefixtures("real_processes")
-def test_a_crash_interrupts_a_request_to_the_users_server(tmp_path):
-    shutil.copy(ROOT / "tests/support/scripted_server.py", tmp_path / "server.py")
-    (tmp_path / "server.toml").write_text(*list_blocks(GUIDE, "toml"))
-    output = run_example(tmp_path, THREADS)
-    assert "1 passed" in output, output
+    output = run_example(tmp_path, REDIS.replace("cluster.check()", ""))
+    assert re.search("(?s)Lost write.*permits.*1 passed", output), output
 
 
 def test_the_short_examples_pass_in_the_simulator(tmp_path):
     members = [ScriptedCluster, start_cluster, *vars(ScriptedCluster).values()]
     owners = [one for one in members if callable(one) or isinstance(one, property)]
     examples = [*filter(None, map(extract_example, owners))]
-    assert len(examples) == 4
+    examples = [one for one in examples if "cluster.address" not in one]  # test_addresses.py runs that one
+    assert len(examples) == 6
     output = run_example(tmp_path, "\n\n".join([SHARED, *examples]), "--world=sim", "--seed=1")
-    assert "6 passed" in output, output
+    assert "8 passed" in output, output
     assert "Only pytest knows" in read_results(tmp_path / "store/test_it/latest").summary
 
 

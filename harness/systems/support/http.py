@@ -18,11 +18,12 @@ It is an `asyncio.Protocol` on the cluster's transport, without buffers, tasks o
 from __future__ import annotations
 
 import asyncio
+import json
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from ssl import SSLContext
-from typing import cast
+from typing import Any, cast
 
 from httptools import HttpParserError, HttpParserUpgrade, HttpResponseParser
 
@@ -58,6 +59,10 @@ class HttpResponse:
     def text(self) -> str:
         """Return the body as text, without surrounding whitespace."""
         return self.body.decode(errors="replace").strip()
+
+    def json(self) -> Any:
+        """Return the body's JSON value. Raises ValueError."""
+        return json.loads(self.body)
 
 
 def decompress_response(response: HttpResponse) -> HttpResponse:

@@ -14,6 +14,7 @@ import splitbrain
 from splitbrain import IMPOSSIBLE, Indeterminate, Model, Refused, SetupError, Verdict
 from splitbrain.checkers.script import reveal_requests
 from splitbrain.harness.cli import main
+from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import History
 from splitbrain.harness.scripted.requests import copy_as_json
 from splitbrain.harness.scripted.session import Session
@@ -58,13 +59,14 @@ def test_a_stale_read_fails_the_check_and_its_page_has_the_proof(start, tmp_path
     assert main(["check", str(run)]) == 1
 
 
-def test_a_correct_system_passes_and_later_requests_are_not_claimed(start, tmp_path):
-    with pytest.warns(UserWarning, match="the 1 request after the last check"), start() as cluster:
+def test_a_correct_system_passes_and_its_later_requests_are_checked_too(start, tmp_path):
+    with start() as cluster:
         read_from_a_deposed_leader(cluster)
         assert cluster.check().valid == "valid"
         cluster.wait_for_recovery()
         cluster.client("n1").read("x")
-    assert read_results(tmp_path / "latest").outcome == "valid"
+    results = read_results(tmp_path / "latest")
+    assert (results.outcome, results.untested) == ("valid", [])
 
 
 def test_a_weaker_model_allows_the_stale_read_and_a_caught_failure_stays_in_the_report(start, tmp_path):
@@ -81,7 +83,7 @@ def test_a_background_load_does_not_speak_for_the_tests_requests(start, tmp_path
     with pytest.warns(UserWarning) as caught, start(workload="register", rate=20) as cluster:
         cluster.client("n1").write("x", 1)
         cluster.sleep(2)
-    assert any("No model checked the test's own 1 request" in str(one.message) for one in caught)
+    assert any("No model checked the keys (x)" in str(one.message) for one in caught)
     assert read_results(tmp_path / "latest").outcome == "valid"
 
 
@@ -200,6 +202,7 @@ def test_a_session_is_in_doubt_after_its_client_reconnected(start, monkeypatch, 
         return None
 
     monkeypatch.setattr(ConsulKV, "read", forget)
+    monkeypatch.setattr(splitbrain.Proconsul, "promises", lambda *_: {})  # it would break those in any case
     with pytest.raises(AssertionError, match=f"sessions: {valid}"), start() as cluster:
         client = cluster.client("n1")
         client.write("x", 1)
@@ -238,8 +241,9 @@ def test_a_block_undoes_its_own_fault_and_no_other(start):
             cluster.heal()
         with cluster.slow("n1", seconds=0.01), cluster.slow("n2", seconds=0.02):
             pass
-    delays = [begun.value for begun, _ in cluster.history.nemesis if begun.f.endswith("network")]
-    assert [one and one["latency_ms"] for one in delays] == [10, 20, 10, None]
+    delays = [one for one in list_injected_faults(cluster.history) if one.kind == "network"]
+    assert [one.record.shape.latency_ms for one in delays] == [10, 20]
+    assert delays[0].begin_ns <= delays[1].begin_ns <= delays[1].end_ns <= delays[0].end_ns
 
 
 def test_time_advances_only_in_calls_and_two_clusters_with_one_seed_agree(start):

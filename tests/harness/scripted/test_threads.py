@@ -59,9 +59,9 @@ def test_two_threads_find_a_race_and_share_a_client(tmp_path, booking, statuses)
         with ThreadPoolExecutor(4) as pool:
             list(pool.map(lambda n: client.read("x") if n % 2 else client.write("x", n), range(40)))
             assert cluster.check().valid == "valid"
-        with ThreadPoolExecutor() as pool, pytest.warns(UserWarning, match="2 requests after the last check"):
+        with ThreadPoolExecutor() as pool:
             responses = list(pool.map(lambda _: cluster.request("n1", "POST", "/seat"), range(2)))
-            cluster.close()
+    assert "requests without a model (POST)" in read_results(tmp_path / "store/latest").summary
     assert sorted(one.status for one in responses) == statuses
 
 

@@ -1,0 +1,197 @@
+"""A run's verdict and pytest's agree, however a test fails and whether or not it closes its cluster."""
+
+import json
+import os
+import pty
+import subprocess
+import sys
+from xml.etree import ElementTree
+
+import pytest
+
+from splitbrain.harness.store import read_results
+from tests.support.commands import PYTEST, build_environment, run
+
+HEAD = """
+import threading, unittest
+from concurrent.futures import ThreadPoolExecutor
+import pytest
+from splitbrain import start_cluster
+
+OPTIONS = dict(world="WORLD", nodes=1)
+pytestmark = pytest.mark.splitbrain(**OPTIONS)
+
+def lose(cluster):
+    with cluster.record("n1", "write", "x", 1):
+        pass
+    with cluster.record("n1", "read", "x") as call:
+        call.result = None
+"""
+
+ENDINGS = """
+def test_subtest(cluster, subtests):
+    with subtests.test():
+        assert cluster.client("n1").read("x") == 2
+
+def test_subtest_in_a_block(subtests):
+    with start_cluster(**OPTIONS) as cluster, subtests.test():
+        assert cluster.client("n1").read("x") == 2
+
+def test_a_message_like_a_timeout(cluster):
+    pytest.fail("Timeouts were expected to end")
+
+def test_dropped():
+    lose(start_cluster(**OPTIONS))
+
+@pytest.fixture
+def returned():
+    return start_cluster(**OPTIONS)
+
+def test_returned(returned):
+    lose(returned)
+
+class Store(unittest.TestCase):
+    def test_clean_up(self):
+        cluster = start_cluster(**OPTIONS)
+        self.addCleanup(cluster.close)
+        self.assertEqual(cluster.client("n1").read("x"), 2)
+
+    @pytest.mark.usefixtures("splitbrain_cluster")
+    def test_marked(self):
+        self.assertEqual(1, 2)
+
+def test_good_capture(capsys, cluster):
+    with cluster.pause("n1"):
+        print("mine")
+    assert capsys.readouterr().out == "mine\\n"
+
+KEPT = []
+
+def test_good_start():
+    KEPT.append(start_cluster(**OPTIONS))
+
+def test_last():
+    lose(KEPT[0])
+"""
+
+
+def write_tests(directory, source, world="sim"):
+    (directory / "test_it.py").write_text(HEAD.replace("WORLD", world) + source)
+
+
+def read_outcomes(directory):
+    """Return the tests that pytest has failed, and the outcomes of the stored runs."""
+    cases = ElementTree.parse(directory / "junit.xml").iter("testcase")
+    failed = {one.get("name") for one in cases if one.find("failure") is not None or one.findall("error")}
+    runs = directory.glob("store/*/2*/verdicts.json")
+    return failed, sorted(json.loads(path.read_text())["outcome"] for path in runs)
+
+
+def test_each_way_to_fail_is_red_in_pytest_and_in_the_store(tmp_path):
+    write_tests(tmp_path, ENDINGS)
+    done = run([*PYTEST, "--junitxml=junit.xml"], tmp_path)
+    failed, outcomes = read_outcomes(tmp_path)
+    assert len(failed) == 8 and not any("good" in name for name in failed), done.stdout
+    assert outcomes == ["invalid"] * 8 + ["valid"], done.stdout
+    assert "FAILED test_it.py::test_dropped" in done.stdout
+
+
+def test_a_test_case_alone_loads_the_plugin(tmp_path):
+    source = "@pytest.mark.usefixtures('splitbrain_cluster')\nclass A(unittest.TestCase):\n"
+    write_tests(tmp_path, f"{source}    def test_nothing(self): pass\n")
+    assert "1 passed" in run(PYTEST, tmp_path).stdout
+
+
+def test_a_failure_under_plain_unittest_is_stored(tmp_path):
+    write_tests(tmp_path, ENDINGS)
+    assert run([sys.executable, "-m", "unittest", "test_it.Store.test_clean_up"], tmp_path).returncode == 1
+    results = read_results(tmp_path / "store/latest")
+    assert (results.outcome, "None != 2" in results.summary) == ("invalid", True)
+
+
+@pytest.mark.parametrize(("step", "status", "outcome"), [("lose", 1, "invalid"), ("repr", 0, "valid")])
+def test_a_script_that_never_closes_its_cluster_exits_with_its_verdict(tmp_path, step, status, outcome):
+    write_tests(tmp_path, f"{step}(start_cluster(**OPTIONS))")
+    done = run([sys.executable, "test_it.py"], tmp_path)
+    assert (done.returncode, read_results(tmp_path / "store/latest").outcome) == (status, outcome)
+    assert "report.html" in done.stdout + done.stderr
+
+
+THREADS = """
+def lose_in_a_pool(cluster):
+    with ThreadPoolExecutor() as pool:
+        pool.submit(lambda: (lose(cluster), cluster.check()))
+
+def test_fixture(cluster):
+    lose_in_a_pool(cluster)
+
+def test_block():
+    with start_cluster(**OPTIONS) as cluster:
+        lose_in_a_pool(cluster)
+"""
+
+
+@pytest.mark.usefixtures("real_processes")
+def test_a_check_that_fails_in_another_thread_fails_the_test(tmp_path):
+    write_tests(tmp_path, THREADS, "netns")
+    done = run([*PYTEST, "--junitxml=junit.xml"], tmp_path)
+    assert read_outcomes(tmp_path) == ({"test_fixture", "test_block"}, ["invalid"] * 2), done.stdout
+
+
+EXAMINED = """
+def test_assertion(cluster):
+    cluster.kill("n1")
+    assert False
+
+def test_promise(cluster):
+    lose(cluster)
+    cluster.kill("n1")
+
+def test_block():
+    with start_cluster(**OPTIONS) as cluster, cluster.pause("n1"):
+        lose(cluster)
+        cluster.kill("n1")
+
+def test_in_a_fault(cluster):
+    with cluster.kill("n1"):
+        assert False
+"""
+
+
+def test_the_debugger_gets_the_cluster_with_its_faults(tmp_path):
+    write_tests(tmp_path, EXAMINED)
+    done = subprocess.run(
+        [*PYTEST, "--pdb", "--junitxml=junit.xml"],
+        input="p ('runs', cluster.is_running('n1'), 'agent' in cluster.log('n1'))\nc\n" * 4,
+        cwd=tmp_path,
+        env=build_environment(),
+        capture_output=True,
+        text=True,
+    )
+    assert done.stdout.count("('runs', False, True)") == 4, done.stdout
+    failed, outcomes = read_outcomes(tmp_path)
+    assert (len(failed), outcomes) == (4, ["invalid"] * 4) and "error" not in done.stdout.splitlines()[-1]
+
+
+@pytest.mark.usefixtures("real_processes")
+def test_stop_on_violation_keeps_the_cluster_and_its_fault_until_enter(tmp_path):
+    write_tests(tmp_path, EXAMINED, "netns")
+    keyboard, terminal = pty.openpty()
+    with subprocess.Popen(
+        [*PYTEST, "--stop-on-violation", "-k", "test_in_a_fault"],
+        cwd=tmp_path,
+        env=build_environment(),
+        stdin=terminal,
+        stdout=subprocess.PIPE,
+        text=True,
+    ) as process:
+        shown = ""
+        while "press Enter" not in shown and (line := process.stdout.readline()):
+            shown += line
+        has_verdict = (tmp_path / "store/latest/verdicts.json").exists()
+        os.write(keyboard, b"\n")
+        rest = process.stdout.read()
+    os.close(keyboard)
+    os.close(terminal)
+    assert "not running" in shown and "a shell on n1" in shown and not has_verdict, shown
+    assert "1 failed" in rest, rest
