@@ -142,7 +142,9 @@ def test_a_failed_recovery_in_mid_run_names_its_fault_and_its_repair(application
     assert len(texts) == 4 and "did not recover" in texts[0] and "did not recover" in texts[-1]
     for text in texts:
         assert "After redis was killed at 2.0 s" in text and words in text and "api kept running" in text
-        assert "within 5 s each time" in text and "First wrong event" not in text
+        assert "First wrong event" not in text
+    # The closing summary does not repeat the promise.
+    assert ["within 5 s each time" in text for text in texts] == [False, True, True, True]
 
 
 def test_a_missing_failover_has_its_own_expectation(application):
@@ -157,9 +159,10 @@ def test_a_missing_failover_has_its_own_expectation(application):
             )
 
     application.send()
-    for text in application.tell(Unavailable()):
-        assert "The system serves without redis, after at most 3 s." in text
-        assert "Service returned only at 8.1 s, after the fault ended." in text
+    texts = application.tell(Unavailable())
+    expectation = "The system serves without redis, after at most 3 s."
+    assert [expectation in text for text in texts] == [False, True, True, True]
+    assert all("Service returned only at 8.1 s, after the fault ended." in text for text in texts)
 
 
 def test_a_pass_states_its_outage_in_the_first_lines(application):
