@@ -22,6 +22,7 @@ from splitbrain.harness.faults.operations import SCRIPT, SCRIPT_CALL
 from splitbrain.harness.history import NEMESIS, History, Op
 from splitbrain.harness.judge.exemptions import apply_terms
 from splitbrain.harness.judge.judgement import collect_sentences
+from splitbrain.harness.records.promises import Promise
 from splitbrain.harness.run.checking import CHECK_TIMEOUT, run_checker_with_timeout
 from splitbrain.harness.scripted.nemesis import ScriptedFaults
 from splitbrain.harness.scripted.unrecorded import Span, UnrecordedWriters, list_unmodelled_spans
@@ -64,6 +65,8 @@ class RequestChecks:
     def __init__(self, test: Test, faults: ScriptedFaults) -> None:
         self.latest: RequestCheck | None = None
         """The latest check that found a violation, or else the latest of all."""
+        self.decisive_promise: Promise | None = None
+        """The system's promise, if the requests have broken it or needed one of its exceptions."""
         self.bodies: dict[tuple[int | str, bool], Any] = {}
         """The bodies of HTTP messages, by their process and whether they are the response. They may have
         passwords, so they stay out of the run's history, which its report contains."""
@@ -229,6 +232,8 @@ class RequestChecks:
         )
         why = "a command or an unrecorded request may have changed them; if not, call cluster.check()"
         is_empty = _has_only_written([op for op in judged if op.key not in changed])
+        if verdict.valid == "invalid" or verdict.hoped:
+            self.decisive_promise = promise
         return None if is_empty else verdict, notes, warnings + _name("keys", changed, why)
 
 
@@ -275,7 +280,9 @@ def _name(what: str, names: Iterable[Any], why: str = "") -> list[str]:
     shown = sorted({*map(str, names)})
     more = f" and {len(shown) - _NAMES_MAX:,} more" * (len(shown) > _NAMES_MAX)
     reason = f", because {why}" * bool(why)
-    return [f"No model checked the {what} ({', '.join(shown[:_NAMES_MAX])}{more}){reason}."] if shown else []
+    return (
+        [f"The check left out the {what} ({', '.join(shown[:_NAMES_MAX])}{more}){reason}."] if shown else []
+    )
 
 
 def _add_notes(verdict: Verdict, notes: Sequence[str], warnings: Sequence[str]) -> Verdict:

@@ -8,14 +8,14 @@ import math
 import sys
 import threading
 from collections.abc import Callable, Collection, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Any, Self, TypeVar
 
 from splitbrain.checkers.linearizability.models import Model
 from splitbrain.checkers.script import RequestOperation
 from splitbrain.harness.errors import Indeterminate, Refused
-from splitbrain.harness.faults.kinds import KILL, NETWORK, PARTITION, PAUSE
+from splitbrain.harness.faults.kinds import KILL, NETWORK, PARTITION, PAUSE, get_fault_kind
 from splitbrain.harness.faults.operations import SCRIPT_CALL
 from splitbrain.harness.faults.plan import Links, NemesisError, PlannedFault
 from splitbrain.harness.history import History
@@ -27,7 +27,7 @@ from splitbrain.harness.scripted.recording import RecordedCall, Refusals
 from splitbrain.harness.scripted.requests import BlockingClient, Request, copy_as_json, send_request
 from splitbrain.harness.scripted.session import RunEnded, Session
 from splitbrain.harness.store import KEPT
-from splitbrain.harness.systems import System, has_settled, try_fetch_leader
+from splitbrain.harness.systems import Reconfigurable, System, has_settled, try_fetch_leader
 from splitbrain.harness.systems.described.system import DescribedSystem
 from splitbrain.harness.systems.support.http import HttpClient, HttpResponse
 from splitbrain.harness.systems.unsettled import Unsettled, find_unsettled_node
@@ -127,7 +127,30 @@ class ScriptedCluster:
         """
         __tracebackhide__ = True
         with _convert_to_value_error():
-            return self._faults.start(parse_faults(text))
+            faults = parse_faults(text)
+            if any(get_fault_kind(one.kind).needs_steady_cluster for one in faults):
+                self._await_members()
+            return self._faults.start(faults)
+
+    def _await_members(self) -> None:
+        """Let the last changes end, as an operator would. The nemesis replaces no node before that."""
+        __tracebackhide__ = True
+        system, options = self._session.test.system, self._session.test.options
+        if self._faults.active or not isinstance(system, Reconfigurable):
+            return
+
+        async def is_complete(environment: Environment) -> bool:
+            homes = options.split_by_datacenter()
+            with suppress(OSError):  # includes TimeoutError
+                async with asyncio.timeout(self._session.test.operation_timeout):
+                    return all(
+                        [await system.are_all_servers_members(environment.cluster, one) for one in homes]
+                    )
+            return False
+
+        with suppress(WaitTimeout):
+            bound = system.get_max_recovery_seconds(options)
+            self.wait_until(lambda: self._session.query(is_complete), timeout=bound)
 
     def isolate(self, *nodes: str) -> ActiveFault:
         """Cut these nodes off from all others. They still reach each other, and the test still reaches

@@ -37,7 +37,7 @@ from splitbrain.harness.scripted.nemesis import PendingOperation, ScriptedFaults
 from splitbrain.harness.scripted.turns import SANDBOX_LOCK, Turns
 from splitbrain.harness.secrecy.context import list_request_secrets
 from splitbrain.harness.secrecy.process import get_run_secrets
-from splitbrain.harness.store import KEPT, Results, TestRecord
+from splitbrain.harness.store import KEPT, Results, TestRecord, read_test_record, write_test_record
 from splitbrain.harness.test import Environment
 from splitbrain.harness.verdict import Verdict
 from splitbrain.harness.workers.interrupts import stop_on_sigterm
@@ -152,13 +152,20 @@ class Session:
                 return
             directory, results = run_in_store(
                 run,
-                Destination(root, began=self._note_directory, review=self.review),
+                Destination(root, began=self._note_directory, review=self._review),
                 ScriptSupervisor(terminal, self.record.stop_on_violation),
             )
             index.update_or_print_error(directory.parents[1], terminal)
             self._outcome.set_result((directory, results))
         except BaseException as error:
             self._outcome.set_exception(error)
+
+    def _review(self, history: History, results: Results) -> bool:
+        """Let the report quote the system's promise, if that has decided a run without a load."""
+        if self._directory and self.checks.decisive_promise and not self.test.has_load:
+            record, promise = read_test_record(self._directory), str(self.checks.decisive_promise)
+            write_test_record(self._directory, msgspec.structs.replace(record, promise=promise))
+        return self.review(history, results)
 
     def _note_directory(self, directory: Path) -> None:
         self._directory = directory

@@ -68,6 +68,7 @@ def test_the_close_permits_only_the_losses_of_the_promise(start, tmp_path, monke
         cluster.sleep(1)
         read(cluster, "x", None)
     assert read_results(tmp_path / "latest").outcome == outcome
+    assert "Registers are linearizable" in (tmp_path / "latest/report.html").read_text()
 
 
 def test_without_a_promise_the_close_blames_nothing_and_says_so(start, tmp_path, monkeypatch):

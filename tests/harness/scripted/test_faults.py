@@ -5,6 +5,7 @@ import shutil
 import sys
 from contextlib import suppress
 from functools import partial
+from itertools import product
 
 import pytest
 
@@ -35,18 +36,17 @@ def list_faults(store):
     return list_effective_faults(History.read(store / "latest/history.jsonl"))
 
 
-def write_everywhere(cluster, value):
-    for node in cluster.nodes:
-        with suppress(Refused, Indeterminate):
-            cluster.client(node).write(node, f"{value} {'x' * 50_000}")
-
-
-def inject_and_write(cluster, kind, seconds):
-    cluster.wait_until(lambda: cluster.client(cluster.leader()).write("x", 0) is None)
-    with cluster.fault(kind):
-        for step in range(seconds * 2):
-            write_everywhere(cluster, step)
-            cluster.sleep(0.5)
+def inject_until_it_hits(cluster, kind, value_bytes):
+    """Inject a fault while the data grows. One that draws a rare place may need several draws."""
+    for attempt in range(5):
+        cluster.wait_until(lambda: cluster.client(cluster.leader()).write("x", 0) is None)
+        with cluster.fault(f"{kind}[optional=true]"):
+            for step, node in product(range(8), cluster.nodes):
+                with suppress(Refused, Indeterminate):
+                    cluster.client(node).write(f"{attempt}/{step}/{node}", "x" * value_bytes)
+                cluster.sleep(0.15)
+        if list_effective_faults(cluster.history):
+            return
 
 
 @pytest.mark.parametrize("kind", LIVE_KINDS)
@@ -54,7 +54,7 @@ def test_each_kind_takes_effect_in_the_simulator_or_is_refused(start, tmp_path, 
     upgrade = {"upgrade_to": "raft_snapshot_threshold=100"} if "upgrade" in KINDS[kind].needs else {}
     with start(**upgrade) as cluster:
         try:
-            inject_and_write(cluster, kind, 4)
+            inject_until_it_hits(cluster, kind, 10)
         except ValueError as error:
             assert "the world cannot" in str(error)
             with pytest.raises(NemesisError):
@@ -87,7 +87,7 @@ def test_each_kind_takes_effect_on_real_processes(start, tmp_path, kind):
             raise
         pytest.skip(str(error))
     with cluster:
-        inject_and_write(cluster, kind, 4)
+        inject_until_it_hits(cluster, kind, 300_000)
     assert [one.kind for one in list_faults(tmp_path)] == [KINDS[kind].name]
 
 
@@ -103,6 +103,15 @@ def test_a_cut_in_one_direction_and_a_clock_by_an_amount(start, tmp_path):
     assert sorted(cut.cut) == [("n2", "n1"), ("n3", "n1")]
     assert {node: skew.offset for node, skew in clock.clocks.items()} == {"n2": -7200}
     assert "end the clock fault" in (tmp_path / "latest/report.html").read_text()
+
+
+def test_a_replacement_waits_until_a_stopped_server_is_a_member_again(start, tmp_path):
+    with start() as cluster:
+        with cluster.fault("terminate:leader"):
+            cluster.sleep(3)
+        with cluster.fault("membership:replace:follower"):
+            pass
+    assert list_faults(tmp_path)[1].record.change == "replace"
 
 
 def test_a_slow_group_is_fast_inside(start, tmp_path):

@@ -83,7 +83,7 @@ def test_a_background_load_does_not_speak_for_the_tests_requests(start, tmp_path
     with pytest.warns(UserWarning) as caught, start(workload="register", rate=20) as cluster:
         cluster.client("n1").write("x", 1)
         cluster.sleep(2)
-    assert any("No model checked the keys (x)" in str(one.message) for one in caught)
+    assert any("left out the keys (x)" in str(one.message) for one in caught)
     assert read_results(tmp_path / "latest").outcome == "valid"
 
 
