@@ -49,6 +49,7 @@ nav:
       - reference/kept-failures.md
       - how-to/troubleshooting.md
   - Other systems:
+      - tutorials/application.md
       - tutorials/compose.md
       - reference/systems.md
       - how-to/storage-engine.md

@@ -37,10 +37,10 @@ def read_outcome(directory):
 
 @pytest.mark.parametrize(
     ("step", "outcome"),
-    [pytest.param(0, "valid", marks=REAL), pytest.param(1, "allowed", marks=REAL), (2, "invalid")],
+    [pytest.param(0, "valid", marks=REAL), (1, "invalid")],
 )
 def test_the_first_runs_end_as_the_tutorial_says(step, outcome, tmp_path):
-    if step < 2:
+    if step == 0:
         require_real_processes()
     page = "tutorials/first-run.md"
     assert re.findall(r"^The outcome is `(\w+)`", read_page(page), re.M)[step] == outcome

@@ -137,11 +137,6 @@ def test_a_tutorial_shows_the_code_of_its_example(page, example):
         assert " ".join(block.split()) in " ".join(source.split())
 
 
-def test_the_manual_shows_a_whole_system_file():
-    _, text = (DOCS / "examples/programs/etcd.toml").read_text().split("\n", 1)
-    assert text in (DOCS / "reference/system-file.md").read_text()
-
-
 @pytest.mark.parametrize(
     "script", [generate_api, generate_cli, generate_faults], ids=["api", "cli", "faults"]
 )

@@ -10,13 +10,16 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness import store
+from tests.support.commands import replace_in
 from tests.support.privileges import require_fuse
 
 ROOT = Path(__file__).parents[2]
 DOCS = ROOT / "docs"
 EXAMPLES = DOCS / "examples" / "own-program"
 README = ROOT / "README.md"
-OWN_PROGRAM = DOCS / "tutorials" / "own-program.md"
+OWN_STORE = DOCS / "tutorials" / "own-program.md"
+ETCD = DOCS / "examples" / "etcd"
+APPLICATION = DOCS / "tutorials" / "application.md"
 EVERY_NIGHT = DOCS / "tutorials" / "every-night.md"
 
 
@@ -56,7 +59,7 @@ def run(commands, directory, exit_code=0):
 
 
 def test_the_path_stays_short():
-    to_a_hunt = [README, DOCS / "tutorials" / "first-run.md", OWN_PROGRAM]
+    to_a_hunt = [README, DOCS / "tutorials" / "first-run.md", OWN_STORE]
     to_a_night = [DOCS / "judgement.md", EVERY_NIGHT, DOCS / "how-to" / "nightly.md"]
     assert count_words(README) < 800
     assert count_words(*to_a_hunt) <= 2500
@@ -64,11 +67,46 @@ def test_the_path_stays_short():
 
 
 def test_the_tutorials_show_whole_example_files_and_link_the_others():
-    assert list_blocks(OWN_PROGRAM, "toml")[0] == (EXAMPLES / "app.toml").read_text()
+    assert list_blocks(APPLICATION, "toml")[0] == (EXAMPLES / "app.toml").read_text()
     assert list_blocks(EVERY_NIGHT, "toml") == [(EXAMPLES / "night.toml").read_text()]
-    linked = re.findall(r"\(\.\./examples/own-program/(.+?)\)", OWN_PROGRAM.read_text())
+    linked = re.findall(r"\(\.\./examples/own-program/(.+?)\)", APPLICATION.read_text())
     files = {file.name for file in EXAMPLES.iterdir() if file.suffix in (".toml", ".py")}
     assert files == {"app.toml", "night.toml", *linked}
+
+
+def test_the_first_tutorial_shows_its_files_and_has_five_short_tests():
+    assert list_blocks(OWN_STORE, "toml") == [(ETCD / "etcd.toml").read_text()]
+    assert list_blocks(OWN_STORE, "python") == [tests := (ETCD / "test_etcd.py").read_text()]
+    assert tests.count("\ndef test_") == 5 and len(tests.splitlines()) <= 60
+
+
+@pytest.fixture
+def store_project(tmp_path, real_processes):
+    shutil.copytree(ETCD, tmp_path, dirs_exist_ok=True)
+    return tmp_path
+
+
+@needs("etcd", "etcdctl")
+def test_the_store_of_the_first_tutorial_passes_its_five_tests(store_project):
+    _, tests, _ = list_blocks(OWN_STORE, "sh")
+    assert " 5 passed" in run(tests, store_project)
+
+
+@pytest.mark.nightly
+@needs("etcd", "etcdctl")
+def test_the_first_of_those_tests_fails_if_any_member_serves_reads(store_project):
+    replace_in(store_project / "test_etcd.py", '"range")', '"range", serializable=True)')
+    assert "Stale read" in run("pytest test_etcd.py -k isolated", store_project, 1)
+
+
+@pytest.mark.nightly
+@pytest.mark.timeout(900)
+@needs("etcd", "etcdctl")
+def test_the_store_of_the_first_tutorial_passes_a_run_and_a_hunt(store_project):
+    test, _, hunt = list_blocks(OWN_STORE, "sh")
+    run(test, store_project)
+    assert read_outcome(store_project) == "valid"
+    assert "passed" in run(hunt.replace("10min", "3min"), store_project)
 
 
 @needs("etcd")
@@ -91,7 +129,7 @@ def test_the_system_file_of_the_readme_is_valid(tmp_path):
 )
 @pytest.mark.usefixtures("real_processes")
 def test_an_example_is_valid_without_faults(file, tmp_path):
-    test, _ = list_blocks(OWN_PROGRAM, "sh")
+    test, _ = list_blocks(APPLICATION, "sh")
     shutil.copytree(EXAMPLES, tmp_path, dirs_exist_ok=True)
     if file == "http.toml":
         run("splitbrain init command", tmp_path)
