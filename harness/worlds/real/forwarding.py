@@ -4,7 +4,8 @@ A connection arrives in one of two ways:
 
 - From this process, through `interception`. The node is dialled first, so the client sees its refusal.
 - From another process of the same user, at a port on loopback. The kernel has accepted the connection before
-  the node is dialled, so a refusal becomes a reset.
+  the node is dialled, so a refusal becomes a reset. A connection that its client has already closed has no
+  known user, and is dropped.
 """
 
 from __future__ import annotations
@@ -44,6 +45,7 @@ class Forwarder:
         """The node and its port, by the port on loopback."""
         self._tasks: set[asyncio.Task[None]] = set()
         self.cleanups = ExitStack()
+        """What to undo when the event loop ends."""
         self.cleanups.enter_context(interception.intercept(self))
         self.cleanups.enter_context(interception.exempt_thread())
         self._start(asyncio.Event().wait()).add_done_callback(lambda _: self.cleanups.close())
@@ -78,15 +80,20 @@ class Forwarder:
 
     def _divert(self, node: str, port: int, connect_client: Callable[[], socket.socket]) -> None:
         """Implement a `Route`. This runs on the client's thread."""
-        dial = asyncio.run_coroutine_threadsafe(self._dial(node, port), self._loop)
-        client = None
         try:
-            concurrent.futures.wait([dial], _DIAL_SECONDS)
-            if dial.done() and not dial.cancelled():
-                dial.result()
-            client = connect_client()
-        finally:
-            self._loop.call_soon_threadsafe(lambda: self._start(_relay(client, asyncio.wrap_future(dial))))
+            dial = asyncio.run_coroutine_threadsafe(self._dial(node, port), self._loop)
+            client = None
+            try:
+                if concurrent.futures.wait([dial], _DIAL_SECONDS).done:
+                    dial.result()
+                client = connect_client()
+            finally:
+                self._loop.call_soon_threadsafe(self._start_relay, client, dial)
+        except (RuntimeError, concurrent.futures.CancelledError) as error:  # the event loop has just ended
+            raise OSError(errno.ENETDOWN, "the cluster is closed") from error
+
+    def _start_relay(self, client: socket.socket | None, dial: concurrent.futures.Future[_Streams]) -> None:
+        self._start(_relay(client, asyncio.wrap_future(dial)))
 
     def _accept(self, listener: socket.socket, node: str, port: int) -> None:
         with suppress(OSError), listener.accept()[0] as client:

@@ -21,7 +21,8 @@ import pytest
 from splitbrain import SetupError, start_cluster
 from splitbrain.harness.worlds.netns.cluster import Netns
 from splitbrain.harness.worlds.real import forwarding, rebinding
-from tests.support.commands import ROOT, require_programs, run
+from tests.support import own_clients
+from tests.support.commands import require_programs, run
 from tests.support.own_clients import check_other_user_is_refused, check_own_clients, fetch
 
 SERVER = "python3 {here}/server.py"
@@ -29,7 +30,7 @@ SERVER = "python3 {here}/server.py"
 
 def write_system(directory, text=f'command = "{SERVER}"\nnodes = 2\nport = 8080\n'):
     directory.mkdir(exist_ok=True)
-    shutil.copy(ROOT / "tests/support/redirecting_server.py", directory / "server.py")
+    shutil.copy(own_clients.SERVER, directory / "server.py")
     (directory / "server.toml").write_text(text)
     return {"system": directory / "server.toml", "store": directory / "store"}
 
