@@ -285,6 +285,10 @@ class Environment:
     """The nodes that do not claim to survive this fault. It hits them only if the user names them."""
     data_promise: Promise | None = None
     """The system's promise, if the workload stores data."""
+    serving_since: dict[str, float] = field(default_factory=dict)
+    """The `time.monotonic` from which each node has had load. One that is restarting has no entry."""
+    syncing: set[str] = field(default_factory=set)
+    """The nodes that were seen to sync their disks under load."""
 
     async def start(self, node: str) -> None:
         """Restart the node on its existing data, unless it runs or an active fault keeps it down.
@@ -294,6 +298,7 @@ class Environment:
         async with self._starting.setdefault(node, asyncio.Lock()):
             if self.cluster.is_process_running(node) or self.active.keeps_down(node):
                 return
+            self.serving_since.pop(node, None)
             if isinstance(self.cluster, ClusterOfExistingNodes):
                 await self.cluster.start_again(node)
             else:

@@ -19,7 +19,7 @@ from splitbrain.harness.worlds.cluster import (
     ClusterWithDiskLosses,
     ClusterWithSilentKills,
 )
-from splitbrain.nemesis.durability import should_have_written
+from splitbrain.nemesis.durability import find_whether_synced, should_have_written
 
 
 async def act_on_each(nodes: Sequence[str], action: Callable[[str], Awaitable[object]]) -> None:
@@ -45,6 +45,8 @@ async def _cut_power(environment: Environment, nodes: Sequence[str]) -> dict[str
     fields: dict[str, Any] = {}
     if unwritten := [node for node in nodes if not await cluster.has_written_to_disk(node)]:
         fields["unwritten"] = unwritten
+    if (has_synced := await find_whether_synced(environment, nodes)) is not None:
+        fields["has_synced"] = has_synced
     running = [*filter(cluster.is_process_running, nodes)]
     await act_on_each(nodes, cluster.power_off)
     if isinstance(cluster, ClusterWithSilentKills):

@@ -19,6 +19,8 @@ from collections.abc import Mapping, Sequence
 import msgspec
 
 from splitbrain.harness.errors import ErrorCode
+from splitbrain.harness.faults.kinds.processes import PowerRecord
+from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import History
 from splitbrain.harness.judge.causes import UNTIMED_KINDS
 from splitbrain.harness.judge.outcomes import verdict_to_outcome
@@ -227,3 +229,18 @@ def _list_excusing_problem_kinds(verdict: Verdict) -> Sequence[str]:
         if "crowded" in excuses or verdict.outcome == "liveness"
         else excuses
     )
+
+
+def doubt_unsynced_disks(history: History) -> Verdict | None:
+    """Return a doubt if a system that promises durability had synced no disk that a power cut hit."""
+    cuts = [one.record for one in list_injected_faults(history) if isinstance(one.record, PowerRecord)]
+    nodes = sorted({node for cut in cuts if cut.has_synced is False for node in cut.aimed_nodes})
+    if not nodes or any(cut.has_synced for cut in cuts):
+        return None
+    summary = (
+        f"Nothing on the disk of {', '.join(nodes)} was synced under load, so the power cuts tested no "
+        "durability: the data may lie elsewhere, such as in /tmp. Keep it in the working directory, `{data}` "
+        "(in an adapter: `cluster.get_home_directory(node)/data`), and sync it. If the system does not "
+        'promise that, declare `unless = "power cut"`.'
+    )
+    return Verdict(checker="durability", valid="unknown", outcome="test", summary=summary)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import nullcontext, suppress
 from typing import Any, Protocol, runtime_checkable
@@ -165,6 +166,7 @@ class PhaseRunner:
         await self.injector.prepare_link_verification()
         with speed_up_running_loop(self.test.options.speed):
             self.driver.recorder.reset_clock()
+            self.environment.serving_since.update(dict.fromkeys(self.cluster.nodes, time.monotonic()))
             if self.test.resumption is not None:
                 self._adopt_history(self.test.resumption.events)
             on_start()
@@ -229,6 +231,16 @@ class PhaseRunner:
             self._is_in_baseline = extend_baseline(self.driver.baseline, event)
         if event.type == "ok":  # the nemesis's events are all `info`
             self.driver.last_success_ns = event.time
+            self._note_restarted_nodes_as_serving(event)
+
+    def _note_restarted_nodes_as_serving(self, success: Op) -> None:
+        """A node without clients of its own gets its load through the others."""
+        test, serving_since = self.test, self.environment.serving_since
+        for node in self.cluster.nodes:
+            if node not in serving_since and (
+                node == success.node or node not in map(test.get_node_of_thread, range(test.concurrency))
+            ):
+                serving_since[node] = time.monotonic()
 
     def stop(self) -> None:
         """Start no more operations in the current phase. This is ignored while faults are being healed."""

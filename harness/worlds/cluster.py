@@ -437,6 +437,15 @@ class ClusterWithDiskLosses(Protocol):
 
 
 @runtime_checkable
+class ClusterWithVisibleSyncs(Protocol):
+    """A cluster that sees when its nodes sync their disks."""
+
+    async def has_synced_disk(self, node: str, seconds: float) -> bool:
+        """Return whether the node has synced a file in `data` in the last real `seconds`. True if unknown."""
+        ...
+
+
+@runtime_checkable
 class ClusterWithSilentKills(Protocol):
     """A cluster whose kernels outlive their nodes, and can be made to forget their connections."""
 

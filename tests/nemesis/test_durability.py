@@ -2,6 +2,7 @@
 
 import asyncio
 import sys
+import time
 from pathlib import Path
 from random import Random
 from types import SimpleNamespace
@@ -14,7 +15,7 @@ from splitbrain.harness.store.upgrade.images import fill_working_directories
 from splitbrain.harness.systems.etcd.adapter import Etcd
 from splitbrain.harness.systems.proconsul.adapter import Proconsul
 from splitbrain.harness.test import Environment
-from splitbrain.nemesis.durability import should_have_written
+from splitbrain.nemesis.durability import find_whether_synced, should_have_written
 from tests.support import forgetful_store, pushed_jobs
 from tests.support.commands import get_only_run, run_test
 from tests.support.privileges import require_fuse
@@ -59,6 +60,28 @@ def test_a_power_cut_misses_a_durable_store_whose_files_are_elsewhere(tmp_path, 
     found = run_file(tmp_path, f'command = "{STORE} .. power"{TRAFFIC}{promise}', CUT)
     assert found["outcome"] == outcome, found["summary"]
     assert ("Nothing was ever written to the disk of n1" in found["summary"]) == (outcome == "unknown")
+
+
+@pytest.mark.parametrize(
+    ("data", "others", "promise", "outcome"),
+    [
+        ("/tmp power", ".", "", "unknown"),
+        ("/tmp power", ".", 'promises.invariant = { unless = "power cut" }', "valid"),
+        (".", "/tmp", "", "valid"),
+        (". power", "/tmp", "", "invalid"),
+    ],
+)
+def test_a_log_on_the_disk_does_not_cover_for_data_elsewhere(tmp_path, data, others, promise, outcome):
+    require_fuse()
+    (tmp_path / "start.sh").write_text(f"""
+echo $$ >{others}/app.pid; sync {others}/app.pid
+while sleep 0.1; do date; done >>{others}/app.log &
+exec {STORE} {data}
+""")
+    cuts = "power[start=1.5 duration=0.3 times=2 every=2]"
+    found = run_file(tmp_path, f'command = "sh {{here}}/start.sh"{TRAFFIC}{promise}', cuts, seconds=6)
+    assert found["outcome"] == outcome, found["summary"]
+    assert ("Nothing on the disk of n1 was synced" in str(found["verdicts"])) == (outcome == "unknown")
 
 
 @pytest.mark.parametrize(
@@ -126,6 +149,21 @@ def ask(node, promise, system=None, roles=None, written=()):
 )
 def test_only_a_promise_that_covers_the_power_cut_needs_a_disk(promise, is_durable):
     assert ask("n1", promise) == is_durable
+
+
+@pytest.mark.parametrize(
+    ("sync_age", "loses", "has_synced"),
+    [(1, None, True), (20, None, False), (20, 5.0, False), (20, 30.0, None)],
+)
+def test_a_sync_counts_only_under_load_and_is_due_after_loses(sync_age, loses, has_synced):
+    async def has_synced_disk(node, seconds):
+        return sync_age <= seconds
+
+    cluster = SimpleNamespace(nodes=("n1",), has_synced_disk=has_synced_disk)
+    promise = Promise("", unless=(Exemption("power cut", window_seconds=loses),) if loses else ())
+    environment = Environment(cluster, Etcd(), Options(("n1",), 1), Random(0), data_promise=promise)
+    environment.serving_since["n1"] = time.monotonic() - 10
+    assert asyncio.run(find_whether_synced(environment, ["n1"])) is has_synced
 
 
 def test_a_client_agent_needs_no_disk():

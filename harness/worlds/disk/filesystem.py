@@ -67,6 +67,8 @@ class FileSystem:
         self.refused = RefusedCalls()
         self.sync_ranges = SyncRanges()
         self.mapped_writes = 0
+        self.last_sync_time: float | None = None
+        """When a program last completed a sync, by `time.monotonic`."""
         self._has_lost_power = False
         self._descriptors = DescriptorCache()
         self._hidden_names = itertools.count(1)
@@ -180,13 +182,15 @@ class FileSystem:
         if is_data_only and file.first != file.last:  # a directory's entries are its data
             is_data_only = stat.S_ISREG(self._descriptors.read_status(file).st_mode)
         self._names.sync_file(file.content, written_up_to, file.first if is_data_only else file.last, span)
-        began_ns = round(min(written_up_to, time.monotonic()) * 1e9)
+        self.last_sync_time = time.monotonic()
+        began_ns = round(min(written_up_to, self.last_sync_time) * 1e9)
         self._log(Kind.SYNC, file, began_ns, SyncScope(is_data_only, span).encode())
 
     def sync_all_files(self, written_up_to: float) -> None:
         """Make all writes up to that time and all directory operations durable, as syncfs does."""
         for file in [*self._files.values()]:
             self._names.sync_file(file.content, written_up_to, self._names.number)
+        self.last_sync_time = time.monotonic()
         self._log(Kind.SYNCFS, self._files[fuse.ROOT], round(written_up_to * 1e9))
 
     def record_failed_syncfs(self) -> None:

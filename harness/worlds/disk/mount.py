@@ -130,6 +130,10 @@ class Disk:
         self._call_on_fuse_thread(self._abort_fuse_session)
         self._unmount()
 
+    def has_synced_within(self, seconds: float) -> bool:
+        last = self._filesystem.last_sync_time
+        return last is not None and time.monotonic() - last <= seconds
+
     def lose_unsynced_changes(self) -> None:
         """Simulate the data loss of a power cut, by discarding a random part of the unsynced changes.
 

@@ -15,6 +15,7 @@ The others are:
     {"op": "settle"}    unmount the disk with its current contents, until the next boot
     {"op": "disk", "condition": a `worlds.DiskCondition`}
     {"op": "written"}   returns whether any process on the node has ever written to the disk
+    {"op": "synced", "seconds": a number}   returns whether one has synced it within so many seconds
     {"op": "loss", "at_crash_points": a bool}   returns what such cuts have discarded since the last request
     {"op": "journal", "step": "begin", "snapshot" or "end"}    record the disk's changes (`disk.journal`)
     {"op": "change trap", "step": "arm", "read" or "clear"}    returns when it fired (`disk.change_trap`)
@@ -88,6 +89,8 @@ class PowerAndDiskFaults:
                 self._disk.sync_seconds = request["seconds"]
             case "written":
                 return self._disk.was_written
+            case "synced":
+                return self._disk.has_synced_within(request["seconds"])
             case "trap" if request["step"] is None:
                 self._disk.clear_crash_point()
             case "trap":

@@ -151,6 +151,12 @@ class DiskFaultCluster(RealCluster, BaseCluster):
             return await super().has_written_to_disk(node)
         return bool(await self._hosts[node].send_request_for_result({"op": "written"}))
 
+    async def has_synced_disk(self, node: str, seconds: float) -> bool:
+        request = {"op": "synced", "seconds": seconds}
+        return not self._supports_disk_faults or bool(
+            await self._hosts[node].send_request_for_result(request)
+        )
+
     async def set_disk_condition(self, node: str, condition: DiskCondition) -> None:
         if not self._supports_disk_faults:
             await super().set_disk_condition(node, condition)
