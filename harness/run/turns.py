@@ -135,11 +135,12 @@ class TurnTaker:
         return False
 
     def _find_latest_ns(self, turn: Turn) -> int:
-        """Return the last time at which a turn fits into the time limit."""
+        """Return the last time at which a turn fits into the time limit, with its passive observation."""
         starts = sum(is_fault_start(step.f) for step in turn.steps)
         seconds = self._takeover_seconds if _is_on_leader(turn) else 0.0
         seconds = max(seconds or turn.seconds, self._takeover_seconds, turn.min_seconds)
-        return self._cycle.limit_ns - nanoseconds(starts * seconds + turn.quiet_seconds)
+        observed_seconds = self._test.seconds_after_heal * self._test.workload.is_passive
+        return self._cycle.limit_ns - nanoseconds(starts * seconds + turn.quiet_seconds + observed_seconds)
 
     # --- What is owed
 

@@ -10,7 +10,7 @@ import pytest
 from splitbrain.workloads import get_workload_class_paths
 from tests.workloads.controls.defects import CONTROLS, DEFECTS
 from tests.workloads.controls.excuses import EXCUSES
-from tests.workloads.controls.rows import OWN, ROWS, Row
+from tests.workloads.controls.rows import OWN, ROWS, SLOW_DETECTION, Row
 from tests.workloads.controls.runs import run_cell
 
 CELLS = [(row, column) for row in ROWS for column in row.list_columns()]
@@ -58,6 +58,11 @@ def test_an_excuse_still_applies(row, column):
 def test_a_wipe_is_found_whenever_the_heal_comes(name, seed):
     (row,) = (one for one in ROWS if one.name == name)
     assert run_cell(row, "wipe", seed).results.outcome == "invalid"
+
+
+def test_further_faults_leave_a_passive_workload_its_observation_within_the_time_limit():
+    results = run(Row("gossip", settings=SLOW_DETECTION, spec={"time_limit": 40.0}), "correct")
+    assert results.outcome == "valid" and results.seconds < 41, results.summary
 
 
 def test_no_declaration_excuses_that_all_writes_fail():
