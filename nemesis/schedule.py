@@ -154,16 +154,6 @@ class DurationPreservingSchedule(GeneratorWrapper, frozen=True):
         return DurationPreservingSchedule(source, self.late_ns + event.time - self.invoked_ns)
 
 
-def compute_delayed_step(source: Generator, context: Context, delay_ns: int) -> Step:
-    """Return the next step of the generator `source`, with its operation delayed by `delay_ns`."""
-    step = source.op(context.with_time(context.time - delay_ns))
-    if not isinstance(step, tuple):
-        return step
-    operation, rest = step
-    assert operation.time is not None
-    return msgspec.structs.replace(operation, time=operation.time + delay_ns), rest
-
-
 def compute_min_seconds_per_fault(fault_seconds: float) -> float:
     """Return the shortest time slot, in seconds, that fits a fault of `fault_seconds` and the quiet period
     around it."""

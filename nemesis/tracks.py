@@ -31,8 +31,8 @@ from splitbrain.harness.faults.operations import AWAIT_MOMENT, is_fault_operatio
 from splitbrain.harness.faults.plan import Trigger
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Step, nanoseconds
 from splitbrain.harness.generator.core import get_own_key, identify_fault
+from splitbrain.harness.generator.timing import compute_delayed_step
 from splitbrain.harness.history import NEMESIS, Op
-from splitbrain.nemesis.schedule import compute_delayed_step
 
 REPORTED_DELAY_SECONDS = 0.25
 """The least delay of a planned start that the history records."""

@@ -29,6 +29,16 @@ def nanoseconds(seconds: float) -> int:
     return round(seconds * SECOND)
 
 
+def compute_delayed_step(source: Generator, context: Context, delay_ns: int) -> Step:
+    """Return the next step of the generator `source`, with its operation delayed by `delay_ns`."""
+    step = source.op(context.with_time(context.time - delay_ns))
+    if not isinstance(step, tuple):
+        return step
+    operation, rest = step
+    assert operation.time is not None
+    return msgspec.structs.replace(operation, time=operation.time + delay_ns), rest
+
+
 class _TimeLimitGenerator(PassiveWrapper, frozen=True):
     duration: int
     end: int | None

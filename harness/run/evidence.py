@@ -179,8 +179,8 @@ class EvidenceCollection:
         return source.update(context, event)
 
 
-def choose_long_fault(test: Test, faults: History) -> Operation | None:
-    """Return the start of a fault to repeat for longer, if the workload still needs one.
+def choose_long_fault(test: Test, faults: History) -> tuple[Operation, float] | None:
+    """Return the start of a fault to repeat for longer, and its seconds, if the workload still needs one.
 
     Overlapping faults of several kinds often leave no failure that is long enough to test its detection.
     """
@@ -191,13 +191,7 @@ def choose_long_fault(test: Test, faults: History) -> Operation | None:
         ):
             record = FaultRecord.decode(start.value)
             victims = {"cut": record.cut, "nodes": record.nodes}
-            return Operation(start.f, {name: [*some] for name, some in victims.items() if some is not None})
+            value = {name: [*some] for name, some in victims.items() if some is not None}
+            seconds = test.long_fault_seconds - requirement.compute_spare_seconds(faults)
+            return Operation(start.f, value), seconds
     return None
-
-
-def compute_long_fault_seconds(test: Test, faults: History) -> float:
-    """Return how long the fault from `choose_long_fault` must last."""
-    detections = (one for one in list_requirements(test) if isinstance(one, FailureOutlastsBound))
-    return test.long_fault_seconds - min(
-        (one.compute_spare_seconds(faults) for one in detections), default=0.0
-    )

@@ -16,6 +16,7 @@ import msgspec
 from msgspec.structs import replace
 
 from splitbrain.harness.generator import PENDING, Context, Generator, Source, Step, nanoseconds, to_generator
+from splitbrain.harness.generator.timing import compute_delayed_step
 from splitbrain.harness.history import Op
 from splitbrain.harness.run.driver import PhaseDriver
 from splitbrain.harness.test import Test
@@ -106,13 +107,10 @@ class _DelayedFaults(msgspec.Struct, frozen=True):
     def op(self, context: Context) -> Step:
         if (delay_ns := self.decide_delay_ns(context.time)) is None:
             return PENDING
-        step = self.source.op(context.with_time(context.time - delay_ns) if delay_ns else context)
+        step = compute_delayed_step(self.source, context, delay_ns)
         if not isinstance(step, tuple):
             return step
-        operation, rest = step
-        assert operation.time is not None
-        delayed = replace(operation, time=operation.time + delay_ns)
-        return delayed, _DelayedFaults(rest, self.decide_delay_ns, delay_ns)
+        return step[0], _DelayedFaults(step[1], self.decide_delay_ns, delay_ns)
 
     def update(self, context: Context, event: Op) -> Generator:
         if self.delay_ns:

@@ -90,11 +90,7 @@ class LiveService:
             self.recovering &= {one.key for one in self._active}
         if not is_fault_start(event.f):
             self._active -= concerned
-        self.start_over()
-
-    def start_over(self) -> None:
-        """Count only the operations that begin from now on."""
-        self._tallies = {}
+        self._tallies = {}  # only the operations that begin from now on count
 
     def accept_present_service(self) -> None:
         """Stop waiting for what a host now refuses, as a former primary refuses writes."""

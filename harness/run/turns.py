@@ -175,7 +175,8 @@ class TurnTaker:
                 for turn in itertools.islice(self._turns[series.name], 1):
                     await self._take(replace(turn, steps=turn.steps[:1], awaits_takeover=False))
         await self._retry_missed_faults()
-        await self._test_detection()
+        if long_fault := evidence.choose_long_fault(self._test, self._injector.build_history()):
+            await self._take(self._build_added_turn(*long_fault, awaits_takeover=False))
         await self._test_availability()
 
     def _has_had_whole_cycle(self, series: FaultSeries, faults: Sequence[Fault]) -> bool:
@@ -296,12 +297,6 @@ class TurnTaker:
                 for turn in itertools.islice(self._turns[name], 1):
                     factor = 2**attempt if turn.series.timing == "open" else 1
                     await self._take(replace(turn, seconds=turn.seconds * factor, awaits_takeover=False))
-
-    async def _test_detection(self) -> None:
-        faults = self._injector.build_history()
-        if start := evidence.choose_long_fault(self._test, faults):
-            seconds = evidence.compute_long_fault_seconds(self._test, faults)
-            await self._take(self._build_added_turn(start, seconds, awaits_takeover=False))
 
     async def _test_availability(self) -> None:
         if not absences.map_targets(self._test):
