@@ -78,6 +78,8 @@ STATE = "cluster-state"
 
 CHANGE_SECONDS = 15.0
 """The timeout of a membership change, which may have to wait for an election."""
+COMPACTION_SECONDS = 15.0
+"""The timeout of a compaction. etcd sleeps after each batch, and a hunt may make that a single revision."""
 JOIN_SECONDS = 30.0
 """How long a member without a log waits for the others before it starts."""
 _ANY_KEY = {"key": "AA=="}
@@ -279,9 +281,10 @@ class Etcd(System):
                 revision = (await self._request_as_admin(cluster, node, "kv/range", _ANY_KEY))["header"][
                     "revision"
                 ]
+                compaction = {"revision": revision, "physical": True}
                 try:
                     await self._request_as_admin(
-                        cluster, node, "kv/compaction", {"revision": revision, "physical": True}
+                        cluster, node, "kv/compaction", compaction, timeout=COMPACTION_SECONDS
                     )
                 except (Refused, Indeterminate) as error:
                     if "has been compacted" not in str(error):
@@ -437,7 +440,14 @@ class Etcd(System):
         raise Refused("no member has a quorum")
 
     async def _request_as_admin(
-        self, cluster: Cluster, node: str, what: str, request: Any, *, decoded: bool = True
+        self,
+        cluster: Cluster,
+        node: str,
+        what: str,
+        request: Any,
+        *,
+        decoded: bool = True,
+        timeout: float = 2,
     ) -> Any:
         """Send `request` to the node's API method `what` as the administrator, and return the decoded JSON
         response.
@@ -445,7 +455,8 @@ class Etcd(System):
         Pass `decoded=False` to get the raw body instead, which is necessary for a streamed response.
         """
         http = HttpClient(cluster, node, CLIENT_PORT)
-        async with use_client(GatewayConnection(http, self._get_auth_tokens(cluster, node)), 2) as gateway:
+        gateway = GatewayConnection(http, self._get_auth_tokens(cluster, node))
+        async with use_client(gateway, timeout):
             return await (gateway.call if decoded else gateway.call_without_decoding)(what, request)
 
     def _get_auth_tokens(self, cluster: Cluster, node: str) -> dict[str, str] | None:

@@ -29,7 +29,14 @@ class Booting(Etcd):
         self.known = {node: [0, 4, 5] for node in NODES}
 
     async def _request_as_admin(
-        self, cluster: Cluster, node: str, what: str, request: Any, *, decoded: bool = True
+        self,
+        cluster: Cluster,
+        node: str,
+        what: str,
+        request: Any,
+        *,
+        decoded: bool = True,
+        timeout: float = 2,
     ) -> Any:
         if self.known[node][0] == 0:
             self.known[node].pop(0)
@@ -182,6 +189,29 @@ def test_a_real_member_serves_revisions_leases_and_permissions(tmp_path):
                 copy = await system.read_local_replica(cluster, options, "n1")  # logs in
                 assert {"p/a", "(revision)", "(leases)"} <= copy.keys()
             await kv.close()
+        finally:
+            await cluster.close()
+
+    world.run(main())
+
+
+@pytest.mark.skipif(shutil.which("etcd") is None, reason="etcd is not installed")
+def test_a_compaction_in_the_smallest_batches_gets_its_time(tmp_path: Path) -> None:
+    """A hunt chooses this setting, with which etcd sleeps for 10 ms after each revision."""
+    settings = {"experimental-compaction-batch-limit": "1"}
+    world, system, options = Netns(), Etcd(), Options(("n1",), servers=1, extra=settings)
+
+    async def main() -> None:
+        cluster = await world.open(options.nodes, tmp_path, 1)
+        try:
+            await system.install(cluster, options, "n1")
+            await system.start(cluster, options, "n1")
+            await system.await_ready(cluster, options, 60)
+            kv = await system.open_key_value_client(cluster, options, "n1")
+            for value in range(210):
+                await kv.write("x", str(value))
+            await kv.close()
+            await system.perform_maintenance_operation(cluster, options, "n1", "compaction")
         finally:
             await cluster.close()
 
