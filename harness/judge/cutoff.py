@@ -2,13 +2,15 @@
 
 A wrong response stays a failure. What is only missing or late is in doubt, because the rest of the run might
 have shown it. So is a kind of violation that splitbrain does not know, whose checker may need final reads.
-An outage that had already outlasted its deadline stays a failure.
+An outage that had already outlasted its deadline stays a failure. So does everything in a history with a
+control: that only begins after a whole run, so the budget has ended the control.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 
+from splitbrain.harness.faults.operations import CONTROL
 from splitbrain.harness.history import COMPARE, History
 from splitbrain.harness.judge import causes
 from splitbrain.harness.records.failure_kinds import KINDS_BY_SOURCE, LOST_WRITE, get_row, join_key
@@ -29,7 +31,7 @@ def doubt_if_cut_off(verdict: Verdict, problems: Sequence[ProblemRecord], histor
     """Return the verdict without the violations that the early end of its run can explain."""
     if verdict.valid != "invalid" or all(problem.code != CUT_OFF for problem in problems):
         return verdict
-    if OUTAGE_PROVEN_AT in verdict.details:
+    if OUTAGE_PROVEN_AT in verdict.details or any(begun.f == CONTROL for begun, _ in history.nemesis):
         return verdict
     if verdict.outcome != "liveness" and "recovery" not in verdict.details.get(EXCUSED_BY, ()):
         has_final_reads = any(begun.f == COMPARE for begun, _ in history.nemesis)

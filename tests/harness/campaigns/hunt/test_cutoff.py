@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness import assembly, store
+from splitbrain.harness import assembly, runner, store
 from splitbrain.harness.campaigns.index.hunt import format_summary, summarize
 from splitbrain.harness.campaigns.index.reasons import describe_reason
 from splitbrain.harness.campaigns.night import plan
@@ -136,6 +136,21 @@ def test_an_outage_that_was_proven_before_the_cutoff_stays_a_failure(details, ou
     verdict = Verdict(checker="service", valid="invalid", outcome="liveness", summary="", details=details)
     problem = store.ProblemRecord(kind="interrupted", message="", code=CUT_OFF)
     assert judge_run(History([]), [verdict], [problem]).outcome == outcome
+
+
+@pytest.mark.parametrize(("is_lost", "outcome"), [(True, "invalid"), (False, "unknown")])
+def test_a_whole_run_keeps_its_loss_if_only_its_control_is_cut_off(tmp_path, monkeypatch, is_lost, outcome):
+    def ask_for_control(results):
+        cut_off_in(monkeypatch, "main")
+        return 5
+
+    evidence = [Evidence(summary="", operations=[], kind="lost")]
+    loss = Verdict(checker="delivery", valid="invalid", summary="", evidence=evidence)
+    monkeypatch.setattr(runner, "find_control_seconds", ask_for_control)
+    checked = run_and_check(build_run("set"), tmp_path)
+    assert [problem.code for problem in checked.results.problems] == [CUT_OFF]
+    verdicts = [*checked.results.verdicts, *[loss] * is_lost]
+    assert judge_run(checked.history, verdicts, checked.results.problems).outcome == outcome
 
 
 @pytest.mark.parametrize(("limit", "outcome"), [(600, "valid"), (0, None)])
