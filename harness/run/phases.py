@@ -316,8 +316,10 @@ class PhaseRunner:
         return self._served_ns if self._has_recovered else None
 
     def _report_untried_actions(self) -> None:
-        """Note the actions of a system file that never ran. Replays and crash images need not try all."""
+        """Note the actions of a system file that never ran. Only a generated run must try all."""
         test = self.test
+        if self._interactive is not None:
+            return
         describe = getattr(test.system, "describe_untried_actions", None)
         if describe and test.script is None and test.resumption is None and not self.problems.is_fatal():
             for sentence in describe(self.cluster, test.options):

@@ -388,7 +388,8 @@ class ScriptedCluster:
         follow the nodes' own addresses and names over TCP, and `no_proxy` lists them.
 
         A killed node refuses connections, and a paused one hangs. A subprocess can use only the returned
-        address, and gets a reset instead of a refusal. Raises `SetupError` in the simulator.
+        address, and gets a reset instead of a refusal. The same holds for Go code. Close your clients before
+        the cluster. Raises `SetupError` in the simulator, or without glibc.
         """
         __tracebackhide__ = True
         return self._addresses.open(self._find_host(node), self._choose_port(port, "address"))

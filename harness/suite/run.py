@@ -243,6 +243,8 @@ def _build_brief(directory: Path, results: Results, lines: list[str], account_le
     load += "".join(f" {one.details[OVERTIME]}" for one in results.verdicts if OVERTIME in one.details)
     details = [line for line in lines[2 : 1 + account_length] if not line.startswith(shown)]
     details += [line for line in lines if line.startswith(("tested:", "load:"))]
+    if not results.operations:  # every test of a scripted suite would repeat it
+        details += _format_disk_usage_warning(directory)
     faults = "The faults are unknown."
     with suppress(Exception):  # no error may hide the verdict, and writing the report has recorded it
         faults = overview.build_overview(run_files.load(directory), ()).count_faults()

@@ -55,6 +55,6 @@ def test_a_new_member_gets_the_data(cluster):
 
 
 def test_a_leader_that_hears_nothing_is_replaced(cluster):
-    others = "+".join(cluster.others(old := cluster.leader()))
-    with cluster.fault(f"partition[from={others} to={old}]"):
+    old = cluster.leader()
+    with cluster.fault(f"partition[from=all to={old}]"):
         write(cluster, cluster.leader(other_than=old), 1)

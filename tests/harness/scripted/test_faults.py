@@ -93,7 +93,7 @@ def test_each_kind_takes_effect_on_real_processes(start, tmp_path, kind):
 
 def test_a_cut_in_one_direction_and_a_clock_by_an_amount(start, tmp_path):
     with start() as cluster:
-        with cluster.fault("partition[from=n2+n3 to=n1]"):
+        with cluster.fault("partition[from=all to=n1]"):
             cluster.sleep(1)
         with cluster.fault("clock:n2[by=-2h],kill:n3") as fault:
             assert fault.nodes == ("n2", "n3") and not cluster.is_running("n3")
