@@ -19,7 +19,26 @@ def list_blocks(page, language="python"):
     return re.findall(rf"^```{language}\n(.*?)^```", page.read_text(), re.M | re.S)
 
 
-REDIS, SHARED, MACHINE, PROMISE = list_blocks(GUIDE)
+REDIS, MACHINE, PROMISE = list_blocks(GUIDE)
+SHARED = """
+import pytest
+
+from splitbrain import start_cluster
+
+
+@pytest.fixture(scope="module")
+def shared():
+    with start_cluster(nodes=3, world="sim") as cluster:
+        yield cluster
+
+
+@pytest.mark.parametrize("node", ["n1", "n2", "n3"])
+def test_the_others_outlive_a_freeze(shared, node):
+    with shared.pause(node):
+        shared.client(shared.leader(other_than=node)).write(node, 1)
+    shared.wait_for_recovery()
+    assert shared.client(node).read(node) == 1
+"""
 
 
 def run_example(directory, source, *options):
