@@ -111,6 +111,8 @@ class PhaseRunner:
         """Whether the nemesis is taking nodes out for the core phase."""
         self.left_out: frozenset[str] = frozenset()
         """The nodes that it has taken out."""
+        self._loaded_nodes = cluster.nodes if test.has_load else ()
+        """A scripted test has none: it need not write before a power cut."""
         self._is_in_baseline = True
         self._has_recovered = False
         self._served_ns = 0
@@ -166,7 +168,7 @@ class PhaseRunner:
         await self.injector.prepare_link_verification()
         with speed_up_running_loop(self.test.options.speed):
             self.driver.recorder.reset_clock()
-            self.environment.serving_since.update(dict.fromkeys(self.cluster.nodes, time.monotonic()))
+            self.environment.serving_since.update(dict.fromkeys(self._loaded_nodes, time.monotonic()))
             if self.test.resumption is not None:
                 self._adopt_history(self.test.resumption.events)
             on_start()
@@ -236,7 +238,7 @@ class PhaseRunner:
     def _note_restarted_nodes_as_serving(self, success: Op) -> None:
         """A node without clients of its own gets its load through the others."""
         test, serving_since = self.test, self.environment.serving_since
-        for node in self.cluster.nodes:
+        for node in self._loaded_nodes:
             if node not in serving_since and (
                 node == success.node or node not in map(test.get_node_of_thread, range(test.concurrency))
             ):
