@@ -31,12 +31,15 @@ from splitbrain.harness.terminal import make_printable
 from splitbrain.harness.worlds import SetupError
 
 
+class _SharedFailure(AssertionError):
+    """The failure of a cluster that earlier tests have used. The last one's `xfail` does not cover it."""
+
+
 class _OpenCluster(NamedTuple):
     session: Session
     cluster: weakref.ref[ScriptedCluster]
     test: pytest.Item | None
     """The test whose function has started it."""
-    config: pytest.Config | None
 
 
 _open: list[_OpenCluster] = []
@@ -83,7 +86,7 @@ def start_cluster(**options: Any) -> ScriptedCluster:
     if test is not None and test.fixtures:  # this follows the fixture's own teardown
         test.fixtures[-1].addfinalizer(partial(session.close, None))
     item = test.item if test is not None and not test.fixtures else None
-    _open.append(_OpenCluster(session, weakref.ref(cluster), item, test and test.item.config))
+    _open.append(_OpenCluster(session, weakref.ref(cluster), item))
     atexit.unregister(_close_at_exit)
     atexit.register(_close_at_exit)  # before the handlers that this run has registered
     return cluster
@@ -98,7 +101,7 @@ def close_forgotten_clusters(*, is_last: bool = False) -> None:
         gc.collect()
     with ExitStack() as closing:
         for one in _open.copy():
-            if one.config is test.item.config if is_last else one.test is test.item and not one.cluster():
+            if (is_last and one.session.tests) or (one.test is test.item and not one.cluster()):
                 closing.callback(one.session.close, None)
 
 
@@ -107,7 +110,7 @@ def _close_at_exit() -> None:
     for one in reversed(_open.copy()):
         try:
             one.session.close(None if hasattr(sys, "ps1") else getattr(sys, "last_value", None))
-        except AssertionError as error:
+        except Exception as error:
             _has_failed_at_exit = True
             sys.stderr.write(f"{error}\n")
 
@@ -191,7 +194,9 @@ def _finish(session: Session, caller: Path, store_error: str, error: BaseExcepti
     if (_pytest_setup.running_test or "PYTEST_CURRENT_TEST" in os.environ) and not is_discarded:
         _ended.append((session.record.name, directory if session.is_stored else None, results))
     if error is None and session.has_unreported_failure(results):
-        raise AssertionError(f"{_explain(session, directory, results)}\n{store_error}".rstrip())
+        raise (_SharedFailure if _has_served_others(session) else AssertionError)(
+            f"{_explain(session, directory, results)}\n{store_error}".rstrip()
+        )
     if store_error and (failure := error or sys.exception()) is not None:
         failure.add_note(f"no report: {store_error}")
     elif store_error:
@@ -216,6 +221,9 @@ def _finish(session: Session, caller: Path, store_error: str, error: BaseExcepti
 def update_report(report: pytest.TestReport, item: pytest.Item, call: pytest.CallInfo[None]) -> None:
     """Tell the clusters that a test has used of its failure, and give its last report the worst ended run."""
     note_report(report, item, call)
+    if call.excinfo is not None and hasattr(report, "wasxfail") and _has_shared_failure(call.excinfo.value):
+        del report.wasxfail
+        report.outcome = "failed"
     if call.when != "teardown" or not _ended:
         return
     _ended.sort(key=lambda run: (run[2].outcome in store.FAILED, run[2].outcome != "valid", bool(run[1])))
@@ -228,6 +236,15 @@ def update_report(report: pytest.TestReport, item: pytest.Item, call: pytest.Cal
     if directory is not None and directory.is_dir():
         record_outcome(properties := [], name, directory, results, [note] * (count > 1))
     setattr(report, CLUSTERS, Secrets().hide_in(properties, hide_recent_secrets))
+
+
+def _has_served_others(session: Session) -> bool:
+    test = _pytest_setup.running_test
+    return test is not None and bool(session.tests - {test.item.nodeid})
+
+
+def _has_shared_failure(error: BaseException) -> bool:
+    return BaseExceptionGroup("", [error]).subgroup(_SharedFailure) is not None
 
 
 def _explain(session: Session, directory: Path, results: store.Results) -> str:

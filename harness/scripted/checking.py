@@ -25,7 +25,7 @@ from splitbrain.harness.judge.judgement import collect_sentences
 from splitbrain.harness.records.promises import Promise
 from splitbrain.harness.run.checking import CHECK_TIMEOUT, run_checker_with_timeout
 from splitbrain.harness.scripted.nemesis import ScriptedFaults
-from splitbrain.harness.scripted.unrecorded import Span, UnrecordedWriters, list_unmodelled_spans
+from splitbrain.harness.scripted.unrecorded import UnrecordedWriters, Writer, list_writing_requests
 from splitbrain.harness.scripted.witness import Witness
 from splitbrain.harness.systems.described.system import DescribedSystem
 from splitbrain.harness.terms import build_terms
@@ -70,16 +70,22 @@ class RequestChecks:
         self.bodies: dict[tuple[int | str, bool], Any] = {}
         """The bodies of HTTP messages, by their process and whether they are the response. They may have
         passwords, so they stay out of the run's history, which its report contains."""
-        self.commands: list[Span] = []
+        self.commands: list[Writer] = []
         """When the test ran commands on nodes."""
-        self.reads_texts = isinstance(test.system, DescribedSystem) and not test.options.client
-        """Whether a client may send 1 and "1" alike."""
+        self.recorded_functions: set[str] = set()
+        """The functions of the calls that the test has made with its own client."""
         self._test, self._faults = test, faults
         self._lock = threading.RLock()
         self._revealed: list[Op] = []
         self._passed: dict[tuple[str, bool], _PassedCheck] = {}
         self._judged_until: dict[str | None, int] = {}
         """By function, the events that a `check()` has judged. A `Checker` judges all, which is None."""
+
+    @property
+    def reads_texts(self) -> bool:
+        """Whether a client may send 1 and "1" alike, as a system file's and many libraries do."""
+        is_described = isinstance(self._test.system, DescribedSystem) and not self._test.options.client
+        return is_described or bool(self.recorded_functions)
 
     def count_events(self) -> int:
         """Return the index after the test's latest event."""
@@ -89,7 +95,7 @@ class RequestChecks:
         """Return the test's requests and faults as a history of their own."""
         return History(structs.replace(op, index=at) for at, op in enumerate(self._reveal()))
 
-    def check(self, model: str | type[Model] | Checker, *, has_address: bool, may_warn: bool) -> Verdict:
+    def check(self, model: str | type[Model] | Checker, *, may_warn: bool) -> Verdict:
         """Return the verdict on the requests so far. Raises ValueError if the model cannot judge them."""
         __tracebackhide__ = True
         with self._lock:
@@ -98,7 +104,7 @@ class RequestChecks:
             if spec is None:
                 verdict = _judge(checker, events)
             else:
-                verdict = self._check_model(name, checker, spec, events, has_address)
+                verdict = self._check_model(name, checker, spec, events)
             if may_warn and verdict.valid == "valid" and _has_only_written(events):
                 verdict = _add_notes(verdict, [], ["No read succeeded, so check() could not have failed."])
             end = events[-1].index + 1 if events else 0
@@ -148,9 +154,7 @@ class RequestChecks:
             for op in events
         ]
 
-    def _check_model(
-        self, name: str, checker: Checker, model: Model, events: Sequence[Op], has_address: bool
-    ) -> Verdict:
+    def _check_model(self, name: str, checker: Checker, model: Model, events: Sequence[Op]) -> Verdict:
         __tracebackhide__ = True
         functions, is_register = model.functions, name in ("register", "cas-register")
         passed = self._passed.pop((name, self.reads_texts), None)
@@ -164,15 +168,13 @@ class RequestChecks:
             summary = f"{witness.successes:,} successful operations keep the model {name}."
             verdict, notes = structs.replace(passed.verdict, summary=summary), passed.notes
         else:
-            verdict, notes = self._judge_model(
-                checker, functions, self._parse(events, functions), has_address
-            )
+            verdict, notes = self._judge_model(checker, functions, self._parse(events, functions))
         if verdict.valid in _PASSED:
             self._passed[name, self.reads_texts] = _PassedCheck(witness, len(events), verdict, notes)
         return _add_notes(verdict, notes, [])
 
     def _judge_model(
-        self, checker: Checker, functions: Collection[str], events: Sequence[Op], has_address: bool
+        self, checker: Checker, functions: Collection[str], events: Sequence[Op]
     ) -> tuple[Verdict, list[str]]:
         __tracebackhide__ = True
         requests = [op for op in events if op.type == "invoke"]
@@ -189,8 +191,8 @@ class RequestChecks:
         notes = _name("requests without a model", (op.f for op in others))
         if not {*functions} <= _REGISTER:
             return _judge(checker, judged), notes
-        spans = [*self.commands, *list_unmodelled_spans(events, functions)]
-        verdict, changed = _judge_registers(checker, judged, UnrecordedWriters(spans, has_address, True))
+        writers = [*self.commands, *list_writing_requests(events, functions)]
+        verdict, changed = _judge_registers(checker, judged, UnrecordedWriters(writers, needs_evidence=True))
         return verdict, notes + _name("keys with a value that no recorded request wrote", changed)
 
     def _judge_promise(
@@ -208,14 +210,17 @@ class RequestChecks:
             until = self._judged_until
             return [op for op in ops if op.index >= max(until.get(op.f, 0), until.get(None, 0))]
 
-        notes = _name("requests without a model", (op.f for op in list_unchecked(others)))
+        unmodelled = {op.f for op in list_unchecked(others)}
+        notes = _name("requests without a model", unmodelled - self.recorded_functions)
         only_read = (op.key for op in list_unchecked(events) if _is_read(op) and op.key not in written)
         notes += _name("keys that the test never wrote", only_read)
         warnings = _name("keys that the workload uses too", shared)
+        why = "it knows only read, write, delete and cas on a key; pass check() a model for others"
+        warnings += _name("recorded calls", unmodelled & self.recorded_functions, why)
         promise = test.system.promises(test.options).get("register")
-        if _has_only_written(judged) or promise is None or promise.is_eventual:
+        if not _can_fail(judged) or promise is None or promise.is_eventual:
             why = "no read of them succeeded"
-            if not _has_only_written(judged):
+            if _can_fail(judged):
                 why = "the system promises no order for `register`; cluster.check() judges them"
             unchecked = {str(op.key) for op in list_unchecked(requests) if op.key in keys}
             return None, notes + _name("keys", unchecked, why), warnings
@@ -224,17 +229,25 @@ class RequestChecks:
             if promise.forbids_stale_reads
             else StaleReads(promise.staleness, initial=INFER_INITIAL)
         )
-        spans = [*self.commands, *list_unmodelled_spans(events, _REGISTER)]
+        writers = [*self.commands, *list_writing_requests(events, _REGISTER)]
         verdict, changed = _judge_registers(
             apply_terms(checker, build_terms(promise, test.system, test.options)),
             judged,
-            UnrecordedWriters(spans, has_address, needs_evidence=False),
+            UnrecordedWriters(writers, has_address),
         )
         why = "a command or an unrecorded request may have changed them; if not, call cluster.check()"
-        is_empty = _has_only_written([op for op in judged if op.key not in changed])
+        warnings += _name("keys", changed, why)
+        if not _can_fail([op for op in judged if op.key not in changed]):
+            return None, notes, warnings
         if verdict.valid == "invalid" or verdict.hoped:
             self.decisive_promise = promise
-        return None if is_empty else verdict, notes, warnings + _name("keys", changed, why)
+        if verdict.valid == "invalid" and (writers or has_address):
+            verdict = _add_notes(verdict, ["If the test has also changed that key, record every write."], [])
+        return verdict, notes, warnings
+
+
+def _can_fail(events: Sequence[Op]) -> bool:
+    return any(op.type == "ok" for op in events) and not _has_only_written(events)
 
 
 def _is_read(event: Op) -> bool:

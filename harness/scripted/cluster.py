@@ -26,6 +26,7 @@ from splitbrain.harness.scripted.faults import ActiveFault, InjectedFaults, aim
 from splitbrain.harness.scripted.recording import RecordedCall, Refusals
 from splitbrain.harness.scripted.requests import BlockingClient, Request, copy_as_json, send_request
 from splitbrain.harness.scripted.session import RunEnded, Session
+from splitbrain.harness.scripted.unrecorded import Writer
 from splitbrain.harness.store import KEPT
 from splitbrain.harness.systems import Reconfigurable, System, has_settled, try_fetch_leader
 from splitbrain.harness.systems.described.system import DescribedSystem
@@ -356,7 +357,7 @@ class ScriptedCluster:
                 error.add_note('run() has no shell: pass each word separately, or "sh", "-c", COMMAND')
             raise
         finally:
-            checks.commands.append((begun, checks.count_events()))
+            checks.commands.append(Writer(begun, checks.count_events()))
 
     def log(self, node: str) -> str:
         """Return the output of a node or a service so far. That also works after the cluster is closed."""
@@ -508,9 +509,7 @@ class ScriptedCluster:
         __tracebackhide__ = True
         session = self._session
         # Hypothesis's first examples are too short to read.
-        verdict = session.checks.check(
-            model, has_address=session.has_given_address, may_warn=session.is_stored
-        )
+        verdict = session.checks.check(model, may_warn=session.is_stored)
         if verdict.valid not in KEPT:
             session.errors.append(error := CheckFailed(verdict))
             raise error

@@ -37,7 +37,7 @@ class ActiveFault:
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         __tracebackhide__ = True
         undo = partial(self._faults.end, lambda one: one.owner is self)
-        if self._session.will_examine(error):
+        if self._session.will_examine(error) and threading.current_thread() is threading.main_thread():
             self._session.postponed.append(undo)
             return
         try:

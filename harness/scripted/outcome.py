@@ -44,6 +44,8 @@ def note_report(report: pytest.TestReport, item: pytest.Item, call: pytest.CallI
         if session.was_used and report.failed and call.excinfo is not None and not session.failure:
             outcome = describe_outcome(call.excinfo.value, item.path, session.errors)
             session.failure = {**outcome, "test": item.name} if outcome.get("failure") else {}
+        if session.was_used:
+            session.tests.add(item.nodeid)
         session.is_examined = (session.is_examined or report.failed) and call.when != "teardown"
         session.was_used &= call.when != "teardown"
 

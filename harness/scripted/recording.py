@@ -54,6 +54,7 @@ class RecordedCall:
         arguments = _decode(arguments)
         text = f"{f}({', '.join(map(repr, arguments))})"
         self._request = Request(node, text, build_operation(self._connection, f, arguments))
+        session.checks.recorded_functions.add(f)
         self._begun: PendingOperation | None = None
         self._completion: Future[dict[str, Any]] = Future()
 
@@ -67,7 +68,6 @@ class RecordedCall:
             invoked.set_result(None)
             return await asyncio.wrap_future(self._completion)
 
-        session.checks.reads_texts = True  # many libraries send every value as text
         session.note_secrets(self._request.text)
         session.open_calls.add(self._abandon)
         self._begun = PendingOperation(SCRIPT_CALL, self._request.describe(), await_completion)

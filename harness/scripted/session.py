@@ -112,8 +112,8 @@ class Session:
         self.open_calls: set[Callable[[], None]] = set()
         """For each recorded call that is under way, what ends it as unknown."""
         self.postponed: list[Callable[[], None]] = []
-        """The ends of the faults whose blocks an exception has left. They wait for the test's next call, so
-        that the user can examine the faults if that exception fails the test."""
+        """The ends of the faults whose blocks an exception has left. They wait for the main thread's next
+        call, so that the user can examine the faults if that exception fails the test."""
         self.is_examined = False
         self.review: Callable[[History, Results], bool] = lambda history, results: True
         """The run's `Destination.review`."""
@@ -131,6 +131,8 @@ class Session:
         self.has_given_address = False
         """Whether the test can reach a node with its own client, whose writes may be unrecorded."""
         self.was_used = False
+        self.tests: set[str] = set()
+        """The IDs of pytest's tests that have used the cluster, up to their latest report."""
         self.has_finished = False
         self._was_misused = False
         self._has_checked_promise = False
@@ -265,7 +267,7 @@ class Session:
     def catch_up(self) -> None:
         """End the postponed faults, because the test has gone on."""
         __tracebackhide__ = True
-        if self.postponed and not self.is_examined:
+        if self.postponed and not self.is_examined and threading.current_thread() is threading.main_thread():
             due, self.postponed = self.postponed, []
             for undo in due:
                 undo()

@@ -1,72 +1,84 @@
 """Finds the violations that a writer outside a scripted test's history could explain.
 
-A command on a node, and a request without a model, may change any key while they run. So they explain a
-violation if they overlap its proof, and a value that no request wrote if they precede its read. A test that
-has a node's address may write at any time. Only such an unwritten value counts as evidence of that, because
-its recorded calls could otherwise never fail.
+Rules
+-----
+1. A value that no recorded request wrote shows such a writer, if one can have run before the read: a command,
+   a request without a model, or the test's own client.
+2. Any other violation is explained only by a writer that overlaps its proof. That is a command, a client's
+   method without a model, a DELETE, or an HTTP request that names the key. The test's own client may write at
+   any time, so its recorded calls could never fail if it counted too.
 """
 
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
 from splitbrain.checkers._common.values import make_hashable
 from splitbrain.harness.history import NEMESIS, Op
 from splitbrain.harness.verdict import Verdict
 
-Span = tuple[float, float]
-"""The indices of the events between which a key may have changed."""
-
 _SAFE_METHODS = ("GET", "HEAD", "OPTIONS")
+_AIMED_METHODS = ("PUT", "POST", "PATCH")
+
+
+class Writer(NamedTuple):
+    """Something that may have changed keys between the events `begin` and `end`."""
+
+    begin: float
+    end: float
+    text: str | None = None
+    """The path and body of a request, which name the keys that it is likely to change."""
+
+    def is_aimed_at(self, key: object) -> bool:
+        return self.text is None or re.search(rf"(?<!\w){re.escape(str(key))}(?!\w)", self.text) is not None
 
 
 @dataclass(frozen=True)
 class UnrecordedWriters:
     """What may have changed keys, besides the requests that a model understands."""
 
-    spans: Sequence[Span]
-    has_address: bool
-    needs_evidence: bool
-    """Whether only an unwritten value counts. A test that calls `check()` vouches for its keys."""
+    writers: Sequence[Writer]
+    has_address: bool = False
+    needs_evidence: bool = False
+    """Whether only rule 1 applies. A test that calls `check()` vouches for its keys."""
 
     def find_changed_keys(self, events: Sequence[Op], verdict: Verdict) -> set[Any]:
         """Return the keys whose violation in `verdict` these writers can explain."""
         changed = set()
         for proof in (one.operations for one in verdict.evidence if one.operations):
-            proved = [one for one in events if one.index in proof and one.process != NEMESIS]
-            for key in {one.key for one in proved}:
+            for key in {one.key for one in events if one.index in proof and one.process != NEMESIS}:
                 own = [one for one in events if one.key == key and one.process != NEMESIS]
-                first, last = min(proof), _find_completion(own, max(proof))
+                last = _find_completion(own, max(proof))
+                earlier = [one for one in self.writers if one.begin < last]
                 if _has_unwritten_value(own):
-                    is_explained = self.has_address or self._overlaps(-1, last)
+                    is_explained = self.has_address or bool(earlier)
                 else:
-                    is_explained = not self.needs_evidence and self._overlaps(first, last)
+                    overlaps = (one.end > min(proof) and one.is_aimed_at(key) for one in earlier)
+                    is_explained = not self.needs_evidence and any(overlaps)
                 if is_explained:
                     changed.add(key)
         return changed
 
-    def _overlaps(self, first: float, last: float) -> bool:
-        return any(begin < last and first < end for begin, end in self.spans)
 
-
-def list_unmodelled_spans(events: Sequence[Op], functions: Collection[str]) -> list[Span]:
-    """Return the spans of the requests that may write, and that are not among the model's `functions`."""
-    spans: dict[int, Span] = {}
-    begun: dict[int | str, int] = {}
+def list_writing_requests(events: Sequence[Op], functions: Collection[str]) -> list[Writer]:
+    """Return the requests that may have written, and that are not among the model's `functions`."""
+    latest: dict[int | str, Writer] = {}
+    ended = []
     for event in events:
         if event.process == NEMESIS or event.f in functions or event.f in _SAFE_METHODS:
             continue
         if event.type == "invoke":
-            begun[event.process] = event.index
-            spans[event.index] = event.index, math.inf
+            text = str(event.value) if event.f.upper() in _AIMED_METHODS and event.key is None else None
+            latest[event.process] = Writer(event.index, math.inf, text)
         elif event.type == "ok":
-            spans[begun[event.process]] = begun[event.process], event.index
+            ended.append(latest.pop(event.process)._replace(end=event.index))
         elif event.type == "fail":
-            del spans[begun[event.process]]
-    return [*spans.values()]
+            del latest[event.process]
+    return [*ended, *latest.values()]
 
 
 def _find_completion(events: Sequence[Op], index: int) -> float:
@@ -77,12 +89,15 @@ def _find_completion(events: Sequence[Op], index: int) -> float:
 
 
 def _has_unwritten_value(events: Sequence[Op]) -> bool:
-    """Return whether a read, or a successful compare-and-set, saw a value that no request wrote."""
-    written, seen = {None}, set()
+    """Return whether a value was seen that no request wrote, and that the key did not show before a write."""
+    known, seen, is_initial = {None}, set(), True
     for event in events:
         is_swap = event.f == "cas" and isinstance(event.value, list) and len(event.value) == 2
         if event.type == "invoke" and event.f != "read":
-            written.add(make_hashable(event.value[1] if is_swap else event.value))
+            known.add(make_hashable(event.value[1] if is_swap else event.value))
+            is_initial = False
         elif event.type == "ok" and event.f != "write":
-            seen.add(make_hashable(event.value[0] if is_swap else event.value))
-    return not seen <= written
+            value = make_hashable(event.value[0] if is_swap else event.value)
+            (known if is_initial else seen).add(value)
+            is_initial = False
+    return not seen <= known

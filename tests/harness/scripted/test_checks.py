@@ -138,6 +138,35 @@ def test_a_request_without_a_model_excuses_only_what_it_may_have_done(
     assert is_red or "the keys (x), because a command" in read_results(tmp_path / "latest").untested[0]
 
 
+@pytest.mark.parametrize(("path", "is_red"), [("/v1/kv/other", True), ("/v1/kv/x", False)])
+def test_a_put_excuses_an_old_value_only_of_the_key_that_it_names(start, path, is_red):
+    with fail_if(is_red, "record every write"), start() as cluster:
+        write(cluster, "x", 1)
+        write(cluster, "x", 2)
+        cluster.request("n1", "PUT", path, 1)
+        read(cluster, "x", 1)
+
+
+@pytest.mark.parametrize(("reads_first", "checks"), [(False, False), (True, False), (False, True)])
+def test_an_own_client_explains_only_an_unknown_value_and_only_at_the_close(start, reads_first, checks):
+    with fail_if(reads_first or checks, "invalid"), start() as cluster:
+        cluster._session.has_given_address = True  # the simulator has no addresses
+        if reads_first:
+            read(cluster, "x", 0)
+        write(cluster, "x", 1)
+        read(cluster, "x", 0)
+        if checks:
+            cluster.check()
+
+
+def test_a_lone_mismatch_and_unknown_functions_leave_nothing_to_judge(start, tmp_path):
+    with start() as cluster:
+        assert not cluster.client("n1").cas("x", 1, 2)
+        with cluster.record("n1", "set", "y", 1):
+            pass
+    assert "recorded calls (set), because it knows only" in read_results(tmp_path / "latest").untested[0]
+
+
 def test_a_key_that_is_left_out_hides_no_other(start):
     with pytest.raises(AssertionError, match="key y"), start() as cluster:
         cluster.client("n1").write("x", 1)

@@ -96,6 +96,29 @@ def test_each_way_to_fail_is_red_in_pytest_and_in_the_store(tmp_path):
     assert "FAILED test_it.py::test_dropped" in done.stdout
 
 
+SHARED = """
+@pytest.fixture(scope="module")
+def shared():
+    with start_cluster(**OPTIONS) as cluster:
+        yield cluster
+
+def test_loss(shared):
+    lose(shared)
+
+@pytest.mark.xfail
+def test_unrelated():
+    assert False
+"""
+AT_IMPORT = "CLUSTER = start_cluster(**OPTIONS)\ndef test_loss():\n    lose(CLUSTER)\n"
+
+
+@pytest.mark.parametrize(("source", "options"), [(SHARED, []), (AT_IMPORT, ["-n1"])], ids=["xfail", "xdist"])
+def test_a_shared_cluster_fails_the_session_at_its_close(tmp_path, source, options):
+    write_tests(tmp_path, source)
+    done = run([*PYTEST, *options], tmp_path)
+    assert done.returncode == 1 and "1 error" in done.stdout, done.stdout
+
+
 def test_a_test_case_alone_loads_the_plugin(tmp_path):
     source = "@pytest.mark.usefixtures('splitbrain_cluster')\nclass A(unittest.TestCase):\n"
     write_tests(tmp_path, f"{source}    def test_nothing(self): pass\n")
