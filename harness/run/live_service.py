@@ -34,6 +34,8 @@ class _Tally:
     attempts: int = 0
     answered_ns: int | None = None
     """When the first answer arrived."""
+    served_ns: int = 0
+    """When the latest attempt began that was answered."""
 
 
 class LiveService:
@@ -73,6 +75,7 @@ class LiveService:
             tally.attempts -= 1
         elif event.type == "ok" or _is_decline(event):
             tally.answered_ns = tally.answered_ns or event.time
+            tally.served_ns = max(tally.served_ns, began_ns)
         else:
             self.last_error_ns[event.node] = max(began_ns, self.last_error_ns.get(event.node, 0))
 
@@ -111,19 +114,31 @@ class LiveService:
 
         The result is 0 if they were never out of service, and None if they still are.
         """
-        known = {kind for _, kind in self._working}
-        by_kind: dict[Hashable, list[_Tally]] = {}
-        for (host, kind), tally in self._tallies.items():
-            if host in hosts and kind in known:
-                by_kind.setdefault(kind, []).append(tally)
         returned_ns = 0
-        for tallies in by_kind.values():
+        for tallies in self._group_by_kind(hosts):
             if _is_unserved(tallies, now_ns):
                 return None
             answered_ns = min((one.answered_ns for one in tallies if one.answered_ns), default=0)
             if answered_ns - min(one.first_ns for one in tallies) > _OUTAGE_NS_MIN:
                 returned_ns = max(returned_ns, answered_ns)
         return returned_ns
+
+    def has_stalled(self, hosts: Collection[str], since_ns: int, now_ns: int) -> bool:
+        """Return whether the hosts answer no attempt since then of an operation that is still tried."""
+        return any(
+            max(one.served_ns for one in tallies) < since_ns
+            and max(one.last_ns for one in tallies) > max(since_ns, now_ns - _STRAY_NS)
+            for tallies in self._group_by_kind(hosts)
+        )
+
+    def _group_by_kind(self, hosts: Collection[str]) -> Collection[list[_Tally]]:
+        """Return the hosts' tallies of each kind of operation that has ever worked."""
+        known = {kind for _, kind in self._working}
+        by_kind: dict[Hashable, list[_Tally]] = {}
+        for (host, kind), tally in self._tallies.items():
+            if host in hosts and kind in known:
+                by_kind.setdefault(kind, []).append(tally)
+        return by_kind.values()
 
 
 def _is_decline(completion: Op) -> bool:

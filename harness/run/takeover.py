@@ -149,6 +149,9 @@ class TakeoverWait:
         else:
             served = (now_ns - self.taken_over_ns) / 1e9 / self.service_seconds
             is_felt = served >= (1 if self._is_calm(now_ns) else 2)  # some hosts may still be failing
+            # A burst of answers to waiting requests is no service.
+            halfway_ns = self.taken_over_ns + int(self.service_seconds * 5e8)
+            is_felt = is_felt and not self.service.has_stalled(self._hosts, halfway_ns, now_ns)
         may_end = (is_felt and seconds >= self.min_seconds) or seconds >= self.bound_seconds
         return self._is_promise_decided(now_ns, seconds, may_end) if self.loss.is_promised else may_end
 

@@ -90,7 +90,7 @@ def _find_completion(events: Sequence[Op], index: int) -> float:
 
 def _has_unwritten_value(events: Sequence[Op]) -> bool:
     """Return whether a value was seen that no request wrote, and that the key did not show before a write."""
-    known, seen, is_initial = {None}, set(), True
+    known, seen, is_initial = set[Any]({None}), set[Any](), True
     for event in events:
         is_swap = event.f == "cas" and isinstance(event.value, list) and len(event.value) == 2
         if event.type == "invoke" and event.f != "read":
