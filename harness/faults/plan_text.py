@@ -190,8 +190,8 @@ def _split_items(text: str) -> Iterator[tuple[str, dict[str, str] | None]]:
             keys = {}
         if item is None or len(keys) < len(pairs) or "kind" in keys:
             raise NemesisError(
-                f"cannot read the fault {text[offset:][:200]!r}; give each key once, as in "
-                'kill:leader[duration=2s at="log:a text"]'
+                f"cannot read the fault {text[offset:][:200]!r}; give each key once, and join a list with +, "
+                'as in kill[target=n1+n2 at="log:a text"]'
             )
         offset = item.end()
         if item[1].strip() or item[2] is not None:

@@ -36,6 +36,7 @@ _WEAKER_REGISTERS = ("sessions", "consistent-prefix", "staleness")
 """The catalogue's checkers of reads and writes. Its others need the operations of their own workloads."""
 _REGISTER = CasRegister.functions
 _NAMES_MAX = 8
+_WITHOUT_PROMISE = Promise("Recorded calls are linearizable, unless the system promises less for `register`")
 _PASSED = ("valid", "allowed")
 
 
@@ -218,6 +219,8 @@ class RequestChecks:
         why = "it knows only read, write, delete and cas on a key; pass check() a model for others"
         warnings += _name("recorded calls", unmodelled & self.recorded_functions, why)
         promise = test.system.promises(test.options).get("register")
+        if promise is None and self.recorded_functions:  # the test has recorded its calls for this check
+            promise = _WITHOUT_PROMISE
         if not _can_fail(judged) or promise is None or promise.is_eventual:
             why = "no read of them succeeded"
             if _can_fail(judged):

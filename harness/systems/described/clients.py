@@ -74,7 +74,8 @@ class WithClients(DescribedPart):
                 known = ", ".join(name for name, other in list_profiles().items() if other.requests)
                 return f"{file}: promises: {workload} needs a `client`; [http] serves {known}"
             if lacking := [name for name in profile.requests if name not in requests]:
-                return f"{file}: the workload {workload} needs http.{lacking[0]}, or a `client`"
+                remedy = "; for tests that use their own library, leave `promises` out" * (not requests)
+                return f"{file}: the workload {workload} needs http.{lacking[0]}, or a `client`{remedy}"
         return None
 
     async def run_setup(self, cluster: Cluster, options: Options, timeout: float) -> None:

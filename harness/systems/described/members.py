@@ -96,16 +96,19 @@ class WithMembership(WithServices):
         given: dict[str, object] = {"member": node, "member_address": cluster.address(node)}
         saved: dict[str, object] = {}
         seconds, why = _CHANGE_SECONDS + self.description.recovery_seconds, "too few members answer"
+        was_tried = False
         with suppress(TimeoutError):
             async with asyncio.timeout(seconds):
                 for turn in itertools.count():
                     listed = await self._fetch_members(cluster, options, others)
                     behind = [one for one, members in listed.items() if (node in members) != is_member]
                     if 2 * (len(listed) - len(behind)) > len(options.nodes):
+                        if not (is_member or was_tried):
+                            await self._remove_unlisted(cluster, options, actions, [*listed], given)
                         return saved
                     # The change of one member reaches the others by itself, but not at once.
                     if behind and (len(behind) == len(listed) or turn % 4 == 3):
-                        values = dict(given)
+                        values, was_tried = dict(given), True
                         try:
                             await self._perform(cluster, options, actions, behind[turn % len(behind)], values)
                             saved = {name: one for name, one in values.items() if name not in given}
@@ -114,6 +117,26 @@ class WithMembership(WithServices):
                             why = str(error).removeprefix(actions[0].place).lstrip(": ") or "no response"
                     await asyncio.sleep(_RETRY_SECONDS)
         raise Indeterminate(f"{actions[0].place} had no effect in {seconds:g} s: {why}")
+
+    async def _remove_unlisted(
+        self,
+        cluster: Cluster,
+        options: Options,
+        actions: Sequence[Action],
+        nodes: Sequence[str],
+        given: dict[str, object],
+    ) -> None:
+        """Remove a node that `members` has dropped by itself, as a list of caught-up members does.
+
+        The removal may also keep failing, if the system has really forgotten the node.
+        """
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_ATTEMPT_SECONDS):
+                for other in itertools.cycle(nodes):
+                    with suppress(Refused, Indeterminate, OSError):
+                        return await self._perform(cluster, options, actions, other, dict(given))
+                    await asyncio.sleep(_RETRY_SECONDS)
+        return None
 
     async def _perform(
         self,

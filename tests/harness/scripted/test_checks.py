@@ -71,12 +71,15 @@ def test_the_close_permits_only_the_losses_of_the_promise(start, tmp_path, monke
     assert "Registers are linearizable" in (tmp_path / "latest/report.html").read_text()
 
 
-def test_without_a_promise_the_close_blames_nothing_and_says_so(start, tmp_path, monkeypatch):
+def test_without_a_promise_the_close_judges_only_a_test_that_records_calls(start, tmp_path, monkeypatch):
     monkeypatch.setattr(Proconsul, "promises", lambda *_: {})
     with start() as cluster:
+        cluster.client("n1").write("x", 1)
+        cluster.client("n1").read("x")
+    assert "keys (x), because the system promises no order" in read_results(tmp_path / "latest").summary
+    with pytest.raises(AssertionError, match="Recorded calls are linearizable"), start() as cluster:
         write(cluster, "x", 1)
         read(cluster, "x", None)
-    assert "keys (x), because the system promises no order" in read_results(tmp_path / "latest").summary
 
 
 def test_the_history_has_each_recorded_outcome(start):

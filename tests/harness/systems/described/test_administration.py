@@ -118,6 +118,19 @@ def test_a_new_member_has_no_old_data_and_gets_what_join_saved(play, tmp_path):
     assert (tmp_path / "members").read_text().split() == ["n2", "n3", "n1"]
 
 
+@pytest.mark.parametrize("is_forgotten", [False, True])
+def test_a_node_that_the_list_drops_by_itself_is_still_removed(play, tmp_path, monkeypatch, is_forgotten):
+    async def scenario(system, cluster):
+        (tmp_path / "members").write_text("n2\nn3\n")
+        return await replace_n1(system, cluster)
+
+    monkeypatch.setattr(members, "_ATTEMPT_SECONDS", 3)
+    remove = f"sh -c 'echo {{member}} >> {{here}}/removed; exit {int(is_forgotten)}'"
+    play(MEMBERSHIP.replace("sed -i /{member}/d {here}/members", remove), scenario)
+    assert {*(tmp_path / "removed").read_text().split()} == {"n1"}
+    assert (tmp_path / "members").read_text().split() == ["n2", "n3", "n1"]
+
+
 def test_a_new_member_gets_another_as_first_and_what_the_setup_saved(play):
     async def scenario(system, cluster):
         assert (await replace_n1(system, cluster))[:2] == [cluster.address("n2"), "invitation"]
