@@ -17,7 +17,6 @@ CONSTANTS = {
 SPECIFIC = {
     "it injects or builds certain kinds": (
         "harness/crash_images/",
-        "harness/scripted/nemesis.py",
         "harness/faults/plan_rules.py:check_images",
         "harness/store/upgrade/silent_kills.py:are_silent_kills",
         *(f"nemesis/{name}.py" for name in ("clock", "crash_point", "disk", "goroutine", "maintenance")),
