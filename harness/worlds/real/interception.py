@@ -18,9 +18,11 @@ import socket
 import struct
 import sys
 import threading
+import traceback
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from functools import cache, partial
+from ipaddress import IPv6Address
 from typing import Any, Protocol, TypeVar, cast
 
 from splitbrain.harness.worlds import SetupError
@@ -124,6 +126,8 @@ def _call_from_c(function: Callable[..., int], failure: int, *arguments: Any) ->
     try:
         return function(*arguments)
     except BaseException as error:
+        if sys._getframe().f_back is None:  # in a library's own thread, Python never runs again
+            traceback.print_exc()
         # PyThreadState_SetAsyncExc takes a class, so this one yields the existing instance.
         kind = type("Pending", (BaseException,), {"__new__": lambda _, error=error: error})
         thread = ctypes.c_ulong(threading.get_ident())
@@ -195,7 +199,8 @@ def _decode_address(data: bytes) -> tuple[str, int] | None:
     if family == socket.AF_INET and len(data) >= 8:
         return socket.inet_ntoa(data[4:8]), port
     if family == socket.AF_INET6 and len(data) >= 24:
-        return socket.inet_ntop(family, data[8:24]).removeprefix(MAPPED_PREFIX), port
+        address = IPv6Address(data[8:24])  # importing PySyncObj breaks `socket.inet_ntop`
+        return str(address.ipv4_mapped or address), port
     return None
 
 

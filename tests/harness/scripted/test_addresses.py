@@ -298,6 +298,7 @@ server.wait_for_termination()
 
 def test_grpcs_own_threads_reach_a_nodes_own_address(real_processes, tmp_path):
     grpc = pytest.importorskip("grpc")
+    pytest.importorskip("pysyncobj")  # importing it breaks `socket.inet_ntop`
     (tmp_path / "node.py").write_text(GRPC_SERVER)
     text = f'command = "{sys.executable} {{here}}/node.py"\nnodes = 2\nport = 9000\n'
     with start_cluster(**write_system(tmp_path, text)) as cluster:
