@@ -22,7 +22,6 @@ Rules
 docs/validation.md has the count of `unseen` from before any change that those bugs prompted. The hunt's cut
 in two steps was added after the miss on Kafka, so that bug is no longer blind.
 
-The pass of `known` with 0.8.0 had a load of about 17 on two cores. Two trials saw Elasticsearch lose writes,
-but were `unknown`: one for saturated processors, and one for a fault of the judge that is now fixed. No
-history had Hazelcast's second holder, which needs a race. At a load of 6, a second hunt found it after 88 s.
+On idle cores, three of the known bugs are found within three minutes, and Elasticsearch's within four. At a
+load of about 17 on two cores, the hunts missed that one and Hazelcast's lock.
 """

@@ -80,7 +80,7 @@ def test_redis_loses_the_write(tmp_path):
     output = run_example(tmp_path, REDIS)
     assert "Lost write" in output and "1 failed" in output, output
     output = run_example(tmp_path, REDIS.replace("cluster.check()", ""))
-    assert re.search("(?s)allowed exception.*failover.*Lost write.*1 passed", output), output
+    assert re.search("(?s)allowed exception: Not promised.*Lost write.*1 passed", output), output
 
 
 def test_the_short_examples_pass_in_the_simulator(tmp_path):

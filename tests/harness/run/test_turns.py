@@ -106,9 +106,12 @@ def test_etcd_without_a_named_leader_is_cut_in_turn(tmp_path, election_ms, bound
     (tmp_path / "etcd.toml").write_text(text)
     plan = ",".join(f"partition[target=n{number} duration={bound} until=takeover]" for number in (1, 2, 3))
     found = get_only_run(run_test(tmp_path, "--system=etcd.toml", f"--nemesis={plan}"))
+    if not is_seen:  # the file names a time for its failover, so the run must see one
+        assert (found["outcome"], "No other node took over" in found["summary"]) == ("unknown", True)
+        return
     assert found["outcome"] == "valid", found["summary"]
     assert len(list_faults(found)) == 3
-    assert ("No failover was seen" not in read_verdicts(found)) == is_seen
+    assert "No failover was seen" not in read_verdicts(found)
 
 
 @pytest.mark.parametrize(("bound", "count"), [(2, 1), (60, 2)])
