@@ -483,8 +483,9 @@ def _format_header_lines(config: pytest.Config) -> list[str]:
 @pytest.hookimpl(wrapper=True, tryfirst=True)
 def pytest_terminal_summary(terminalreporter: Any, exitstatus: int) -> Generator[None, Any, Any]:
     """Print the runs after pytest's own list of failures, so that the outcome comes last."""
-    from splitbrain.harness.suite.summary import write_summary
+    from splitbrain.harness.suite.summary import shorten_failures, write_summary
 
+    shorten_failures(terminalreporter)
     result = yield
     for line in list_stale_warnings(terminalreporter.config):
         terminalreporter.write_line(line, yellow=True)

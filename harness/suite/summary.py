@@ -14,6 +14,14 @@ from splitbrain.harness.terminal import indent_line, make_printable
 _COLOURS = {"valid": "green", "allowed": "cyan", "open": "cyan", "unknown": "yellow"}
 
 
+def shorten_failures(terminal: Any) -> None:
+    """Keep a failed run to one line in pytest's short summary. In CI, that would repeat the whole failure."""
+    for report in terminal.getreports("failed"):
+        crash = getattr(report.longrepr, "reprcrash", None)
+        if crash and hasattr(report, BRIEF) and terminal.config.option.tbstyle != "no":
+            crash.message = crash.message.partition("\n")[0]
+
+
 def write_summary(terminal: Any, exit_code: int) -> None:
     """Print each run, then the index of the store, and last the outcome with its reason."""
     expected = {report.nodeid for kind in ("xfailed", "skipped") for report in terminal.getreports(kind)}

@@ -86,7 +86,9 @@ def test_a_run_ends_with_a_verdict_a_report_and_everything_in_the_store(
     for path in (directory, results):
         assert cli.main(["check", str(path)]) == 0
         out = capsys.readouterr().out
-        verdict, tested = out.splitlines()
+        verdict, *outages, tested = out.splitlines()
+        # The kill of all nodes lasts about as long as the shortest outage that is shown.
+        assert all(line.startswith("  outage: After n1 n2 n3 n4 n5 were killed") for line in outages), out
         assert ": valid" in verdict and "succeeded after the last heal: add, read." in tested
 
 

@@ -84,7 +84,9 @@ def test_the_outcome_and_its_reason_follow_the_failures(tmp_path):
     ]
 
 
-def test_a_failed_run_quotes_its_promise_once(tmp_path):
+@pytest.mark.parametrize("ci", ["", "true"])
+def test_a_failed_run_quotes_its_promise_once(ci, tmp_path, monkeypatch):
+    monkeypatch.setenv("CI", ci)  # there, pytest's short summary has a failure's whole message
     output = run(tmp_path, *MEMORY, "--workload=set", "--setting=fault=lose-writes", code=1)
     (promise,) = re.findall(r"^Expected: (.+)", output, re.MULTILINE)
     assert output.count(promise[:30]) == 1 and "\n  promise broken\n" in output
