@@ -21,6 +21,7 @@ BENCHMARKS = {
     "election": ("benchmarks/election.py --servers=3 --kills=1", "write acknowledged"),
     "failover": ("benchmarks/failover.py --servers=3 --cuts=1", "any    median"),
     "partition": ("benchmarks/partition.py --rounds=1", "verified: 12 links"),
+    "main_job": ("-m benchmarks.main_job --repeat=1 -- --workload=set --time-limit=4", "passed 1 of 1"),
     "links": ("benchmarks/links.py --packets=200 --only=corrupted", "an answer between n1 and n3 takes"),
     "kv": ("benchmarks/kv.py --servers=1 --connections=2 --seconds=0.1", "PUT"),
     "agents": ("benchmarks/agents.py --agents=4 --seconds=0.1 --kinds=proconsul", "all miss a dead one"),
@@ -49,7 +50,7 @@ BENCHMARKS = {
     "mutants": ("-m benchmarks.mutants --seeds=1 --only=AdvancesMatchIndexOnSend --output={out}", "| 22 |"),
 }
 """Each with something that it prints when all went well."""
-NEED_NETNS = ("failover", "harms", "partition", "links", "soak", "watched_calls")
+NEED_NETNS = ("failover", "harms", "main_job", "partition", "links", "soak", "watched_calls")
 
 
 @pytest.mark.parametrize("name", BENCHMARKS)
