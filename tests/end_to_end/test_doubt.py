@@ -12,13 +12,13 @@ from tests.support.commands import SPLITBRAIN, get_only_run, require_programs, r
 pytestmark = pytest.mark.usefixtures("real_processes")
 
 SERVER = """
-import signal, sys, threading, time
+import itertools, signal, sys, threading, time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 mode, values, lock, paused = sys.argv[1], {}, threading.Lock(), []
 signal.signal(signal.SIGCONT, lambda *_: paused.append(True))
 
-finished, sessions = [], []
+finished, sessions, reads = [], [], itertools.count()
 
 def work():
     while True:
@@ -37,7 +37,7 @@ class Handler(BaseHTTPRequestHandler):
             self.reply(200, "\\n".join(finished))
         elif mode == "slow" and self.path.startswith("/r"):
             self.reply(200, "999")
-        elif mode == "damages" and paused and self.path in values and int(values[self.path]) % 2:
+        elif mode == "damages" and paused and self.path in values and next(reads) % 2:
             self.reply(200, "undefined")
         else:
             self.reply(*((200, values[self.path]) if self.path in values else (404, "")))

@@ -174,7 +174,7 @@ STUCK = "--nemesis=kill:queue[start=2 duration=3],kill:worker[start=11 duration=
     ("file", "option", "old", "new", "outcome"),
     [
         ("pair.toml", "--nemesis=partition:leader", "", "", "invalid"),
-        pytest.param("pair.toml", "--nemesis=kill:leader", "[leader]", "#", "invalid", marks=NIGHTLY),
+        pytest.param("pair.toml", "--nemesis=partition:leader", "[leader]", "#", "invalid", marks=NIGHTLY),
         pytest.param("wedges.toml", "--nemesis=pause,kill", "", "", "no liveness", marks=NIGHTLY),
         pytest.param("wedges.toml", "--nemesis=pause,kill", " wedges", "", "valid", marks=NIGHTLY),
         pytest.param("forgets.toml", "--nemesis=kill", "", "", "invalid", marks=NIGHTLY),
@@ -190,3 +190,14 @@ def test_real_programs_that_passed_with_a_bug_and_their_twins(tmp_path, file, op
     (tmp_path / file).write_text(text.partition(old)[0] if new == "#" else text.replace(old, new))
     run = get_only_run(run_test(tmp_path, f"--system={file}", option, "--seed=1"))
     assert run["outcome"] == outcome, run["summary"]
+
+
+@pytest.mark.nightly
+@pytest.mark.usefixtures("real_processes")
+def test_a_real_primary_that_no_file_names_is_killed_until_a_backup_takes_over(tmp_path):
+    """The outcome is left open: a kill shows the bug only if a lost write is read before the next one."""
+    shutil.copytree(Path(__file__).with_name("programs"), tmp_path, dirs_exist_ok=True)
+    (tmp_path / "pair.toml").write_text((tmp_path / "pair.toml").read_text().partition("[leader]")[0])
+    get_only_run(run_test(tmp_path, "--system=pair.toml", "--nemesis=kill:leader", "--seed=1"))
+    (log,) = tmp_path.glob("store/latest/nodes/n2/log")
+    assert "took over" in log.read_text()
