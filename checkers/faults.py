@@ -60,6 +60,7 @@ from splitbrain.harness.faults.timeline import (
     list_cluster_fault_states,
     list_effective_faults,
     list_injected_faults,
+    merge_fault_intervals,
 )
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import (
@@ -191,7 +192,7 @@ class FaultEffectiveness:
                 f"tested. {advice} Otherwise choose another fault, such as --nemesis=kill.",
                 details,
             )
-        during = [clients.measure(begin_ns, end_ns) for begin_ns, end_ns in _merge_fault_intervals(effective)]
+        during = [clients.measure(begin_ns, end_ns) for begin_ns, end_ns in merge_fault_intervals(effective)]
         begun, served = sum(one.attempts for one in during), sum(one.successes for one in during)
         if vain := self._find_missing_takeover(history, effective):
             details[TAKEOVER_WAIT] = round(vain.period.seconds, 3)
@@ -406,7 +407,7 @@ class FaultEffectiveness:
             if len(groups) == 1 and not down:
                 yield "still connected", self.nodes
                 return
-            if apart := self._label_groups_by_datacenter(groups):
+            if len(groups) > 1 and (apart := self._label_groups_by_datacenter(groups, down)):
                 yield from apart
                 return
             larger = [group for group in groups if self._is_majority(group)]
@@ -424,17 +425,17 @@ class FaultEffectiveness:
             yield "spared", spared
 
     def _label_groups_by_datacenter(
-        self, groups: Sequence[frozenset[str]]
+        self, groups: Sequence[frozenset[str]], down: frozenset[str]
     ) -> list[tuple[str, Sequence[str]]]:
         """Return each group of nodes with a label that names its datacenters.
 
-        Return an empty list unless every group consists of whole datacenters.
+        Return an empty list unless every group consists of whole datacenters, less the nodes `down`.
         """
         found: list[tuple[str, Sequence[str]]] = []
         for group in groups:
-            whole = [name for name, nodes in self.datacenters.items() if group.issuperset(nodes)]
+            whole = [name for name, nodes in self.datacenters.items() if not group.isdisjoint(nodes)]
             nodes = [node for name in whole for node in self.datacenters[name]]
-            if len(nodes) != len(group):
+            if {*nodes} - down != group:
                 return []
             found.append((" ".join(whole), nodes))
         return sorted(found)
@@ -606,14 +607,3 @@ def _describe_unverified_faults(effective: Sequence[Fault]) -> str | None:
     """
     reasons = [gap for fault in effective if (gap := fault.record.verification_gap)]
     return f"{len(reasons)} of the faults were not verified: {reasons[0]}." if reasons else None
-
-
-def _merge_fault_intervals(effective: Sequence[Fault]) -> list[tuple[int, int]]:
-    """Return the merged intervals, in nanoseconds, during which any fault was active."""
-    found: list[tuple[int, int]] = []
-    for fault in effective:  # sorted by start time
-        if found and fault.begin_ns <= found[-1][1]:
-            found[-1] = found[-1][0], max(found[-1][1], fault.end_ns)
-        else:
-            found.append((fault.begin_ns, fault.end_ns))
-    return found

@@ -90,7 +90,8 @@ class PromisedService:
                 "Service during faults: the clients only connected, and `load` sent the requests."
             )
             return Verdict(checker=self.name, valid="valid", summary=summary, details=details)
-        if kept := sum(one.status == "kept" for one in judged):
+        periods = (one.absence.period for one in judged if one.status == "kept")  # a fault may span several
+        if kept := len({(fault.kind, fault.key, fault.begin_ns) for one in periods for fault in one.faults}):
             faults = "1 fault" if kept == 1 else f"{kept:,} faults"
             summary = (
                 f"During {faults}, the rest served within the promised {self.promise.within_seconds:g} s."

@@ -8,7 +8,8 @@ Does not verify
 Algorithm and source
     The `cluster` fixture records the outcome as the completion of `script-end`: `{"failure": text or null}`.
     It also has "timeout" if the test waited in vain, or is `{"unfinished": why}`. Its "check" is a
-    `RequestCheck`, so that judging a stored run imports no model of the user's. Complexity O(operations).
+    `RequestCheck`, so that judging a stored run imports no model of the user's. Its "leaders" are the
+    answers to `leader()`, for the report. Complexity O(operations).
 
 The test's requests are operations of the nemesis, so that the checkers of a background load do not see them.
 """

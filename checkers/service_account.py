@@ -145,6 +145,9 @@ class Attempts:
     def get_last_completion(self, history: History) -> Op:
         return history.ops[int(history.operations.complete[self.row].max())]
 
+    def collect_nodes(self) -> set[str]:
+        return {node for code in np.unique(self.node).tolist() if (node := self.nodes[code]) is not None}
+
     def group_by_node(self) -> dict[str, Attempts]:
         return self._group(self.node, self.nodes)
 

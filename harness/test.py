@@ -343,9 +343,11 @@ class Nemesis(Protocol):
 class InteractiveNemesis(Protocol):
     """A nemesis that is controlled from outside the run, as that of a scripted test."""
 
-    def attach(self, environment: Environment, end_main_phase: Callable[[], None]) -> None:
-        """Take the run's environment, and a function that ends its main phase. The system is ready by
-        then."""
+    def attach(
+        self, environment: Environment, end_main_phase: Callable[[], None], now: Callable[[], int]
+    ) -> None:
+        """Take the run's environment, a function that ends its main phase, and the history's clock. The
+        system is ready by then."""
         ...
 
     def note_load_key(self, key: int | str) -> None:

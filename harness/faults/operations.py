@@ -104,6 +104,13 @@ def list_fault_operations(history: History) -> list[FaultOperation]:
     return [one for one in list_nemesis_operations(history) if is_fault_operation(one.begun.f)]
 
 
+def list_leader_answers(history: History) -> list[tuple[float, str | None]]:
+    """Return when, in seconds, the system named which leader to a scripted test's `leader()`."""
+    ends = (end.value for begun, end in history.nemesis if begun.f == SCRIPT_END and end)
+    changes = (change for value in ends for change in decode_record("", value).list_leader_changes())
+    return [(at_ns / 1e9, node) for at_ns, node in changes]
+
+
 def find_first_start(history: History, is_wanted: Callable[[FaultKind], bool]) -> Op | None:
     """Return the invocation of the first fault of a wanted kind, whether or not it has completed."""
     starts = (one for one in list_nemesis_operations(history) if one.is_start)

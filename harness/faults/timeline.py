@@ -160,6 +160,13 @@ class Fault:
         """The nodes that the fault targeted."""
         return frozenset(self.record.nodes or ())
 
+    @property
+    def victim(self) -> str | None:
+        """The single node that the fault hit or cut off from the others, if there is one."""
+        links = self.record.cut or self.record.links or ()
+        victims = self.record.hit_nodes or (links and [*set(links[0]).intersection(*links)])
+        return victims[0] if len(victims) == 1 else None
+
 
 def list_cluster_fault_states(history: History) -> list[ClusterFaultState]:
     """Return the successive states of the cluster: which links were cut, and which nodes were dead or paused.
@@ -383,6 +390,17 @@ def list_effective_faults(history: History) -> list[Fault]:
         for fault in list_injected_faults(history)
         if fault.record.has_taken_effect and _is_fault_long_enough(fault, known)
     ]
+
+
+def merge_fault_intervals(faults: Sequence[Fault]) -> list[tuple[int, int]]:
+    """Return the merged intervals, in nanoseconds, during which any fault was active."""
+    found: list[tuple[int, int]] = []
+    for fault in faults:  # sorted by start time
+        if found and fault.begin_ns <= found[-1][1]:
+            found[-1] = found[-1][0], max(found[-1][1], fault.end_ns)
+        else:
+            found.append((fault.begin_ns, fault.end_ns))
+    return found
 
 
 def _is_fault_long_enough(fault: Fault, conditions: Sequence[ClusterFaultState]) -> bool:

@@ -11,11 +11,12 @@ Rules
 4. The page never fails. Where data is missing, damaged or too long, the page says so instead.
 
 Modules: `run_files` loads the run, and `embedded_run` packs it into the page. `formatting` formats text.
-`findings` and `divergence` locate the failures, and `explanation` relates them to `fault_spans`, `roles` and
-`leaders`. `story` tells a failure with `expectations` and `key_faults`. `run_page` puts the parts together,
+`account` has the `leaders`, `fault_spans`, `fault_service` and `fault_table` that all sentences read.
+`findings` and `divergence` locate the failures, and `explanation` relates them to the account.
+`story` tells a failure with `expectations` and `key_faults`. `run_page` puts the parts together,
 and `issue` writes issue.md with `issue_files`, `reproduction`, `key_log_lines` and `markdown`.
 `extent` says how far a failure reaches, and `lock_holders` finds the holders of one lock.
-`overview` tells any run with `topology`, `leader_periods` and `fault_table`, and `overview_chart` draws it.
+`overview` tells any run with `topology` and `downtime`, and `overview_chart` draws it.
 `evidence`, `linearization` and `cycle` lay out the diagrams of violations. `protocol` and `log_events`
 prepare the protocol view, `series` and `charts` the Bokeh charts, and `run_logs`, `logs` and `log_times` the
 log viewer. The templates and scripts are page.html, overview.html, story.html, pictures.html, page.css,

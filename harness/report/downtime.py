@@ -1,19 +1,20 @@
 """States the longest outages during a run's faults and after them. They need not break a promise.
 
-An outage is a second or more in which no request is served, or none of one kind. Requests to the nodes that
-the fault hit count only if no other node got any. Without `-v`, the terminal states outages from 5 s on.
+An outage is a second or more in which no request is served, or none of one kind, on a side in the table of
+faults: an unharmed one, if that got requests. Without `-v`, the terminal states outages from 5 s on.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
-from splitbrain.checkers.service_account import DECLINE, Attempts, Service
+from splitbrain.checkers.service_account import DECLINE, Service
 from splitbrain.checkers.service_record import PeriodRecord, read_periods, select_requests
 from splitbrain.harness.faults.kinds.narration import quote
 from splitbrain.harness.history import History
 from splitbrain.harness.report import outages
+from splitbrain.harness.report.fault_service import Side
 from splitbrain.harness.report.fault_spans import FaultSpan
 from splitbrain.harness.report.fault_table import FaultRow
 from splitbrain.harness.report.formatting import format_duration, pluralize
@@ -23,7 +24,6 @@ _SECONDS_MIN = 1.0
 _HEALED_SECONDS_MIN = 3.0
 """A shorter outage after a heal is an ordinary restart."""
 _OPERATION_ERRORS_MIN = 5
-_UNHARMED_SIDES = ("majority", "spared")
 
 
 class _Downtime(NamedTuple):
@@ -36,13 +36,7 @@ def describe_downtime(history: History, rows: Sequence[FaultRow]) -> str:
     """Return a sentence on the longest outage, and one that counts the others, or ""."""
     requests = select_requests(history)
     served = requests.take(requests.result <= DECLINE).group_by_operation().keys()
-    requests = requests.of_operations(served) if served else requests
-    found = []
-    for row in rows:
-        if row.span is not None and not row.has_missed and row.end - row.start >= _SECONDS_MIN:
-            end_ns = int(min(row.end * 1e9, history.time[-1]))
-            if downtime := _choose_downtime([*_measure(requests, row, row.span, end_ns)]):
-                found.append(downtime)
+    found = [one for row in rows if row.span and (one := _find_downtime(row.span, row.sides, served))]
     # The outage under a fault in the background is usually that of another one.
     found = [downtime for downtime in found if not downtime.span.is_ambient] or found
     if not found:
@@ -50,10 +44,11 @@ def describe_downtime(history: History, rows: Sequence[FaultRow]) -> str:
     span, subject, service = max(found, key=lambda one: (round(one.service.outage, 1), one.span.begin))
     is_later = service.returned is not None and service.returned < service.outage / 2
     onset = f"After {outages.name_fault(span)},{' service went on at first, but then' * is_later}"
-    text = (
-        f"{onset} no {subject} was served for {format_duration(service.outage)}. "
-        f"During the whole fault, {service.successes:,} of {service.attempts:,} succeeded."
-    )
+    lack = f"was served for {format_duration(service.outage)}"
+    if service.first_success is not None and service.first_success >= service.outage:  # as in the table
+        lack = f"succeeded for {format_duration(service.first_success)}"
+    counts = f"During the whole fault, {service.successes:,} of {service.attempts:,} of them succeeded."
+    text = f"{onset} no {subject} {lack}. {counts}"
     return f"{text} {pluralize(len(found) - 1, 'other fault')} had an outage too." if found[1:] else text
 
 
@@ -106,23 +101,19 @@ def _find_healed_outage(period: PeriodRecord, baseline: PeriodRecord) -> tuple[s
     return next(((subject, seconds) for subject, seconds in found if seconds >= seconds_min), None)
 
 
-def _measure(requests: Attempts, row: FaultRow, span: FaultSpan, end_ns: int) -> Iterator[_Downtime]:
-    """Yield the service of the nodes that could have served: for all requests, then for failing kinds."""
-    begin_ns, via = round(row.start * 1e9), ""
-    requests = requests.between(begin_ns, end_ns)
-    nodes = [node for side in row.sides if side["side"] in _UNHARMED_SIDES for node in side["nodes"]]
-    if 0 < len(unharmed := requests.on_nodes(nodes)) < len(requests):
-        requests, via = unharmed, f" via {outages.join_nodes(nodes)}"
-    service = requests.measure(begin_ns, end_ns)
+def _find_downtime(span: FaultSpan, sides: Sequence[Side], operations: Collection[str]) -> _Downtime | None:
+    """Return an outage of the side that was served best: of all its requests, or else of a failing kind."""
+    asked = [side for side in sides if side.service.attempts]
+    side = min(asked, key=lambda one: (not one.is_unharmed, one.service.outage), default=None)
+    if side is None or side.requests is None or span.stopped - span.begin < _SECONDS_MIN:
+        return None
+    service, candidates = side.service, []
+    via = f" via {outages.join_nodes(side.nodes)}" * (len(asked) > 1)
     if service.attempts - service.answers >= outages.ATTEMPTS_MIN or not service.answers:
-        yield _Downtime(span, f"request{via}", service)
-    for name, attempts in requests.group_by_operation().items() if service.answers else ():
-        own = attempts.measure(begin_ns, end_ns)
-        if own.errors >= max(_OPERATION_ERRORS_MIN, own.answers):
-            yield _Downtime(span, f"{quote(name)}{via}", own)
-
-
-def _choose_downtime(candidates: Sequence[_Downtime]) -> _Downtime | None:
-    """Return the first outage that is not much shorter than the longest."""
+        candidates.append(_Downtime(span, f"request{via}", service))
+    for name, attempts in side.requests.group_by_operation().items() if service.answers else ():
+        own = attempts.measure(round(span.begin * 1e9), round(span.stopped * 1e9))
+        if name in operations and own.errors >= max(_OPERATION_ERRORS_MIN, own.answers):
+            candidates.append(_Downtime(span, f"{quote(name)}{via}", own))
     longest = max((one.service.outage for one in candidates), default=0.0)
     return next((one for one in candidates if one.service.outage >= max(_SECONDS_MIN, longest / 2)), None)

@@ -27,20 +27,13 @@ from typing import NamedTuple
 from splitbrain.harness.faults.wording import format_nodes
 from splitbrain.harness.history import Op
 from splitbrain.harness.records.system_files import is_system_file
-from splitbrain.harness.report import (
-    call_diagram,
-    involved_nodes,
-    leaders,
-    log_events,
-    operation_table,
-)
-from splitbrain.harness.report.fault_spans import FaultSpan, list_fault_spans, select_background
+from splitbrain.harness.report import call_diagram, involved_nodes, leader_sentences, operation_table
+from splitbrain.harness.report.account import RunAccount
+from splitbrain.harness.report.fault_spans import FaultSpan, select_background
 from splitbrain.harness.report.findings import ANOMALY, FAILED_CHECK, WRONG_EVENT, Finding, locate_failures
 from splitbrain.harness.report.formatting import format_duration, format_seconds, format_value
-from splitbrain.harness.report.logs import Log
-from splitbrain.harness.report.roles import DEPOSED, LEADER, RoleTimeline
+from splitbrain.harness.report.leaders import DEPOSED, LEADER
 from splitbrain.harness.report.run_files import StoredRun
-from splitbrain.harness.store.protocol_trace import ProtocolEvent
 
 GROUPS_MAX = 12
 """The number of groups of affected operations that the report lists."""
@@ -110,27 +103,11 @@ def list_findings(run: StoredRun) -> list[Finding]:
     return locate_failures(run.history, results, run.steps, is_routed=run.leadership.has_routing_clients)
 
 
-def has_routing_clients(run: StoredRun) -> bool:
-    """Return whether the clients choose their servers, so that the history does not show which answered."""
-    return run.leadership.has_routing_clients
-
-
-def list_protocol_events(run: StoredRun, logs: Sequence[Log]) -> Sequence[ProtocolEvent]:
-    """Return the elections and other protocol events of the system under test, from its trace or `logs`."""
-    if run.steps or run.leadership.has_foreign_raft_logs:
-        return run.steps
-    return log_events.extract_protocol_events(logs, run.history, run.leadership.list_log_patterns())
-
-
-def build_explanations(run: StoredRun, findings: Sequence[Finding], logs: Sequence[Log]) -> list[Explanation]:
+def build_explanations(account: RunAccount, findings: Sequence[Finding]) -> list[Explanation]:
     """Return an explanation for each of the run's `findings`, the most serious first."""
-    if run.history is None or not findings:
+    if (run := account.run).history is None or not findings:
         return []
-    spans = list_fault_spans(run.history, run.nodes)
-    complete = select_complete_logs(logs)
-    steps = list_protocol_events(run, complete)
-    roles = build_role_timeline(run, spans, logs, steps)
-    narrator = _FindingExplainer(run, spans, roles, complete, steps)
+    narrator = _FindingExplainer(account)
     if all(one.title == FAILED_CHECK for one in findings):
         return [narrator.explain(one, one.title) for one in reversed(findings)]
     is_allowed = run.results is not None and run.results.outcome == "allowed"
@@ -143,27 +120,6 @@ def build_explanations(run: StoredRun, findings: Sequence[Finding], logs: Sequen
     return [first, *(_remove_text_already_shown(one, first) for one in rest)]
 
 
-def build_role_timeline(
-    run: StoredRun,
-    spans: Sequence[FaultSpan],
-    logs: Sequence[Log],
-    steps: Sequence[ProtocolEvent] | None = None,
-) -> RoleTimeline:
-    """Return the nodes' roles during the run. Pass `steps` if the logs have been parsed already."""
-    logs = select_complete_logs(logs)
-    options = run.test.build_system_options(tuple(run.nodes)) if run.test is not None else None
-    datacenters = (
-        {node: options.get_datacenter_of(node) for node in options.nodes} if options is not None else {}
-    )
-    steps = list_protocol_events(run, logs) if steps is None else steps
-    return RoleTimeline(steps, spans, datacenters, leaders.list_takeovers(run.leadership, logs))
-
-
-def select_complete_logs(logs: Sequence[Log]) -> Sequence[Log]:
-    """Return no log if one has a gap, which may hide a change of role."""
-    return [] if any(log.omitted for log in logs) else logs
-
-
 def _remove_text_already_shown(explanation: Explanation, earlier: Explanation) -> Explanation:
     if explanation.summary == earlier.summary:
         explanation = replace(explanation, summary="", groups=[], omitted=0)
@@ -173,14 +129,8 @@ def _remove_text_already_shown(explanation: Explanation, earlier: Explanation) -
 class _FindingExplainer:
     """A builder of `Explanation`s. It describes the faults and the nodes' roles at the time of a failure."""
 
-    def __init__(
-        self,
-        run: StoredRun,
-        spans: Sequence[FaultSpan],
-        roles: RoleTimeline,
-        logs: Sequence[Log],
-        steps: Sequence[ProtocolEvent],
-    ) -> None:
+    def __init__(self, account: RunAccount) -> None:
+        run, spans = account.run, account.spans
         assert run.history is not None
         self._history = run.history
         self._workload = run.test.workload if run.test is not None else ""
@@ -189,20 +139,19 @@ class _FindingExplainer:
         self._background = select_background(faults)
         self._faults = [span for span in faults if span not in self._background]
         self._actions = [span for span in spans if span.is_action]
-        self._roles = roles
+        self._roles = account.leaders
         self._leadership = run.leadership
-        self._logs = logs
-        self._steps = steps
+        self._logs = account.complete_logs
         self._calls = run.calls
         self._is_application = run.test is not None and not run.test.roles.has_majority
-        self._has_leaders = not is_system_file(run.system) or bool(
-            steps or any(node for span in spans for _, node in span.leaders)
-        )
+        self._has_leaders = not is_system_file(run.system) or bool(self._roles.steps or self._roles.periods)
 
     def explain(self, finding: Finding, title: str) -> Explanation:
         faults = self._select_most_recent_faults(finding)
         nearby = self._group_faults(finding, faults)
-        announced = leaders.format_announced_leaders(self._leadership, self._workload, self._logs, finding.at)
+        announced = leader_sentences.format_announced_leaders(
+            self._leadership, self._workload, self._logs, finding.at
+        )
         involved = self._list_involved_nodes(finding, nearby, announced)
         earlier = [one for one in self._faults if one.requested <= finding.detected_at]
         rows, omitted_rows = operation_table.list_rows(self._history, finding)
@@ -212,7 +161,7 @@ class _FindingExplainer:
         context = [
             *([call_diagram.describe_faulted_call(hit, calls, rows)] if hit else []),
             *(() if involved else self._describe_roles(finding, announced)),
-            *leaders.describe_reused_term(self._steps, earlier, self._roles.datacenters, finding.at),
+            *leader_sentences.describe_reused_term(self._roles, earlier, finding.at),
             *self._describe_faults(finding, nearby, is_touched=bool(faults)),
             *self._describe_leader_at_loss(finding),
             *self._describe_operator_actions(finding, faults),
@@ -319,7 +268,8 @@ class _FindingExplainer:
             for span in spans[: 1 if place else _FAULTS_MAX]:
                 if finding.began is not None and finding.began < span.begin and span.end < at:
                     yield f"The operation spanned the fault that began at {format_seconds(span.begin)}."
-                yield from filter(None, [span.mechanism, self._roles.describe_succession(span, at)])
+                succession = leader_sentences.describe_succession(self._roles, span, at)
+                yield from filter(None, [span.mechanism, succession])
         yield from self._describe_earlier_disk_faults(finding, groups)
         if self._background:
             periods = (f"{one.text}, from {format_seconds(one.begin)}" for one in self._background)
@@ -414,7 +364,7 @@ class _FindingExplainer:
             order = f"ended {format_duration(at - span.end)} before {event}"
         else:
             order = f"began {format_duration(at - span.begin)} before {event}"
-        role = self._roles.find_victim_role(span)
+        role = LEADER if span.has_hit_leader else self._roles.find_role(span.victim or "", span.requested)
         later_role = self._roles.find_role(span.victim or "", min(span.end, at)) if at >= span.begin else ""
         if role == LEADER and later_role not in ("", LEADER):
             role += ", and was deposed meanwhile"
@@ -451,7 +401,7 @@ class _FindingExplainer:
         role = self._roles.find_role(node, at)
         recent = _select_most_recent_spans([one for one in self._faults if node in one.nodes], at)
         if role not in ("", LEADER, DEPOSED) and any(
-            self._roles.find_role(node, one.requested) == LEADER for one in recent
+            lead.node == node for one in recent for lead in one.leaders
         ):
             return f"{role} that led before the fault"
         return role

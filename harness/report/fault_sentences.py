@@ -1,4 +1,4 @@
-"""Gathers from a history what a fault's sentence needs: the leader, the awaited event, and the end."""
+"""Gathers from a history what a fault's sentence needs: the awaited event, and the end."""
 
 from __future__ import annotations
 
@@ -11,9 +11,6 @@ from splitbrain.harness.faults.timeline import Fault
 from splitbrain.harness.faults.wording import format_duration
 from splitbrain.harness.history import History, Op
 
-_LEADER_TARGETS = ("leader", "held-leader", "next-leader", "succession", "successor")
-_FIRST_POLL_NS = 100_000_000
-"""A node that is named as the leader so soon after a fault's start was not elected because of that fault."""
 _LOG = "log:"
 _EVENTS = {
     "election": "a new leader was elected",
@@ -43,14 +40,13 @@ class FaultNarrator:
             elif is_fault_start(begun.f) and begun.fault_id in latest:
                 self._waits[begun.index] = latest.pop(begun.fault_id)
 
-    def narrate(self, fault: Fault, victims: Sequence[str]) -> str:
-        """Return the sentence of a fault that hit or cut off `victims`."""
+    def narrate(self, fault: Fault, leader: str | None) -> str:
+        """Return the sentence of a fault, given the leader when it hit."""
         if fault.start is None:
-            return (
-                f"{victims[0]}, the leader, was killed (SIGKILL) and restarted at once, to cause an election"
-            )
+            subject = Narration(leader=leader).name_subject([*fault.nodes])
+            return f"{subject} was killed (SIGKILL) and restarted at once, to cause an election"
         seconds = max(0, fault.end_ns - fault.begin_ns) / 1e9 if fault.stop else None
-        leader = None if len(self._nodes) == 1 else _find_leader(fault, victims)
+        leader = None if len(self._nodes) == 1 else leader
         narration = Narration(
             self._nodes, leader, seconds, _list_revived(fault), self._failed_nodes, self._datacenters
         )
@@ -79,23 +75,6 @@ def narrate_unfinished(start: FaultOperation) -> str:
     """Return the sentence of a start that failed, or that the end of the run interrupted."""
     name = f"a {start.kind.noun}" if start.kind.noun else f"the fault {quote(start.fault.kind)}"
     return f"{name} was begun but never completed, so its effect is unknown"
-
-
-def _find_leader(fault: Fault, victims: Sequence[str]) -> str | None:
-    """Return the node that the system named as its leader when the fault hit."""
-    record = fault.record
-    if record.killed_leader:
-        return record.killed_leader if record.note is None else None
-    hit_ns = fault.begin_ns + max(record.firing_seconds * 1e9, _FIRST_POLL_NS)
-    polled = [node for at, node in fault.leaders if at <= hit_ns]
-    if record.firing_seconds and polled and polled[-1]:
-        return polled[-1]
-    is_action, target = fault.kind_definition.operator_action, record.target or ""
-    if is_action:  # its target may begin with the action's name
-        target = target.rpartition(" ")[2]
-    if target in _LEADER_TARGETS and record.note is None and len(victims) == 1:
-        return victims[0]
-    return polled[-1] if polled and not is_action else None
 
 
 def _list_revived(fault: Fault) -> Sequence[str]:

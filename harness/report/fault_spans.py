@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from splitbrain.harness.faults import timeline
@@ -12,12 +12,8 @@ from splitbrain.harness.faults.operations import list_fault_operations
 from splitbrain.harness.faults.timeline import Fault
 from splitbrain.harness.history import History
 from splitbrain.harness.report.fault_sentences import FaultNarrator, narrate_unfinished
-from splitbrain.harness.report.formatting import (
-    describe_fault_effect,
-    format_seconds,
-)
-
-_LEADER_TARGETS = ("leader", "held-leader")
+from splitbrain.harness.report.formatting import describe_fault_effect, format_seconds
+from splitbrain.harness.report.leaders import LeaderPeriod, Leaders
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,10 +35,8 @@ class FaultSpan:
     text: str
     """A noun phrase, such as "pause of n2"."""
     is_action: bool
-    was_aimed_at_leader: bool
-    """Whether the victim was chosen because the system named it as its leader."""
-    leaders: tuple[tuple[float, str | None], ...]
-    """The leaders that the system named meanwhile, with their times."""
+    leaders: tuple[LeaderPeriod, ...] = ()
+    """The leader of each datacenter when it hit, as far as that is known."""
     mechanism: str = ""
     """A sentence that says what the fault did, if its name does not."""
     is_confirmed: bool = True
@@ -70,11 +64,6 @@ class FaultSpan:
     """Whether `text` says when the fault fired."""
 
     @property
-    def observed_until(self) -> float:
-        """The time until which changes of the leader are recorded for it, and described with it."""
-        return max(self.end, self.stopped)
-
-    @property
     def hit_nodes(self) -> frozenset[str]:
         """Its single victim, or else all the nodes that it is known to have touched. Empty if it missed."""
         if self.has_missed:
@@ -82,6 +71,10 @@ class FaultSpan:
         if self.victim is not None:
             return frozenset({self.victim})
         return self.nodes if self.is_confirmed else frozenset()
+
+    @property
+    def has_hit_leader(self) -> bool:
+        return any(one.node == self.victim for one in self.leaders)
 
     def is_active(self, at: float) -> bool:
         """Return whether the time `at` is between the start of the fault's injection and its end."""
@@ -98,14 +91,15 @@ def list_fault_spans(
     *,
     with_missed: bool = False,
     failed_nodes: Sequence[str] = (),
-    datacenters: Mapping[str, Sequence[str]] | None = None,
+    leaders: Leaders | None = None,
 ) -> list[FaultSpan]:
     """Return the faults and operator actions that took effect, in the order in which they began.
 
-    `with_missed` adds those that had no effect. The sentences tell of `failed_nodes` first, and name the
-    `datacenters` if there are several.
+    `with_missed` adds those that had no effect. The sentences tell of `failed_nodes` first. Without
+    `leaders`, only those that the history has are known.
     """
-    spans, narrator = [], FaultNarrator(history, nodes, failed_nodes, datacenters)
+    leaders = leaders or Leaders(history, {"": nodes})
+    spans, narrator = [], FaultNarrator(history, nodes, failed_nodes, leaders.datacenters)
     for fault in (
         *timeline.list_injected_faults(history),
         *timeline.find_kills_that_forced_elections(history),
@@ -114,7 +108,7 @@ def list_fault_spans(
         has_missed = _has_missed(fault)
         if has_missed and not with_missed:
             continue
-        span = replace(_build_span(fault, nodes, narrator), has_missed=has_missed)
+        span = replace(_build_span(fault, nodes, narrator, leaders), has_missed=has_missed)
         restarted = (fault.stop.record.nodes or ()) if fault.stop else ()
         if kind.restarts == "while it lasts":  # it may have ended other nodes than its targets
             span = replace(span, nodes=span.nodes.union(restarted))
@@ -125,7 +119,7 @@ def list_fault_spans(
         if start.is_start and not start.has_succeeded:
             at, is_action = start.begun.time / 1e9, start.kind.operator_action
             text = f"{start.fault.kind} (never completed)"
-            span = FaultSpan(at, at, math.inf, frozenset(nodes), None, text, is_action, False, ())
+            span = FaultSpan(at, at, math.inf, frozenset(nodes), None, text, is_action, stopped=at)
             spans.append(
                 replace(span, is_confirmed=False, kind=start.fault.kind, sentence=narrate_unfinished(start))
             )
@@ -146,11 +140,10 @@ def _has_missed(fault: Fault) -> bool:
     return not (record.has_taken_effect or has_acted)
 
 
-def _build_span(fault: Fault, nodes: Sequence[str], narrator: FaultNarrator) -> FaultSpan:
+def _build_span(fault: Fault, nodes: Sequence[str], narrator: FaultNarrator, leaders: Leaders) -> FaultSpan:
     kind, record, start = fault.kind_definition, fault.record, fault.start
     links, hit = record.cut or record.links or (), record.hit_nodes
     ends = {node for link in links for node in link}
-    victims = hit or [node for node in ends if all(node in link for link in links)]
     begin, end_ns, delay = fault.begin_ns / 1e9, fault.end_ns, record.firing_seconds
     # An action is over when its start completes, unless it continues in the background.
     if (
@@ -165,29 +158,29 @@ def _build_span(fault: Fault, nodes: Sequence[str], narrator: FaultNarrator) -> 
     if firings:
         after, node, _ = firings[0]
         text += f", fired at {format_seconds(begin + after)}" + f" on {node}" * (len(hit) > 1)
+    requested = start.begun.time / 1e9 if start and record.waited is None else begin
+    if record.killed_leader:  # it was killed at the start, long before the fault may fire
+        leads = leaders.list_at_fault(requested, begin, [record.killed_leader])
+    else:
+        leads = leaders.list_at_fault(requested + delay, begin + delay, hit)
+    concerned = sorted((one.node for one in leads), key=lambda node: (node != fault.victim, node not in hit))
     return FaultSpan(
-        requested=(start.begun.time / 1e9 if start and record.waited is None else begin) + delay,
+        requested=requested + delay,
         begin=begin + delay,
         injected=begin,
         replaced=fault.stop.effect_ns / 1e9 if kind.cuts and fault.stop and fault.stop.is_start else 0.0,
         end=end_ns / 1e9,
-        stopped=end_ns / 1e9,
+        stopped=fault.end_ns / 1e9,
         nodes=frozenset(filter(None, (*hit, *ends, record.killed_leader))),
-        victim=victims[0] if len(victims) == 1 else None,
+        victim=fault.victim,
         text=text,
         has_time_in_text=bool(firings),
-        sentence=narrator.narrate(fault, victims),
+        sentence=narrator.narrate(fault, next(iter(concerned), None)),
         is_action=kind.operator_action,
-        was_aimed_at_leader=record.target in _LEADER_TARGETS and record.note is None,
-        leaders=tuple((at / 1e9, node) for at, node in fault.leaders),
+        leaders=tuple(leads),
         mechanism=record.explain(begin),
         kind=fault.kind,
         is_at_request=isinstance(record, RequestRecord),
         is_ambient=kind.is_ambient,
         may_lose_data=fault.kind in KINDS and (kind.loses_unsynced or kind.damages_disk),
     )
-
-
-def list_kills_at_calls(fault: Fault) -> list[tuple[float, str]]:
-    """Return (seconds since the run began, node) for each node that `fault` killed at a system call."""
-    return [(fault.begin_ns / 1e9 + after, node) for after, node in fault.record.list_kill_times()]

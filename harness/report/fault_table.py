@@ -7,11 +7,13 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
+from splitbrain.checkers.service_account import Service
 from splitbrain.checkers.service_record import PeriodRecord, read_periods
 from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.faults.kinds.narration import join_words, quote
 from splitbrain.harness.faults.operations import OBSERVATIONS, is_fault_start, list_nemesis_operations
 from splitbrain.harness.report import series
+from splitbrain.harness.report.fault_service import FaultService, Side
 from splitbrain.harness.report.fault_spans import FaultSpan
 from splitbrain.harness.report.formatting import (
     describe_side,
@@ -21,11 +23,13 @@ from splitbrain.harness.report.formatting import (
     get_fault_statistics,
     pluralize,
 )
-from splitbrain.harness.report.leader_periods import Leaders
+from splitbrain.harness.report.leader_sentences import describe_leaders_during
+from splitbrain.harness.report.leaders import Leaders
 from splitbrain.harness.report.run_files import StoredRun
 
 _DEFAULT_COLOUR = "#8a8a8a"
 _EXTENSION_SECONDS_MIN = 0.5
+_LATE_SECONDS_MIN = 1.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,25 +46,29 @@ class FaultRow:
     colour: str = _DEFAULT_COLOUR
     leaders: Sequence[str] = ()
     """A clause for each datacenter."""
-    sides: Sequence[Mapping[str, Any]] = ()
-    """The counts of operations for each group of nodes, from the account of service."""
-    has_missed: bool = False
+    sides: Sequence[Side] = ()
     number: int = 0
     span: FaultSpan | None = None
+    returns: Sequence[str] = ()
+    """Clauses on when the nodes that had stopped serving served again."""
     recovery: str = ""
-    """What the account of service says about the time after it. Runs of release 0.5.0 and before lack it."""
+    """Those clauses, and what the judge found after the fault."""
+
+    @property
+    def has_missed(self) -> bool:
+        return self.span is not None and self.span.has_missed
 
     def describe_effects(self) -> str:
         """Say which operations succeeded during the fault and which nodes led, or return ""."""
         counts = [
-            f"{side['ok']:,} of {side['begun']:,} via {describe_side(side)}"
-            if side["begun"]
-            else f"none sent via {describe_side(side)}"
+            f"{side.service.successes:,} of {side.service.attempts:,} via {side.name}"
+            if side.service.attempts
+            else f"none sent via {side.name}"
             for side in self.sides
-            if side["nodes"]
         ]
         service = [f"operations that succeeded meanwhile: {', '.join(counts)}"] if counts else []
-        return "; ".join([*self.leaders, *service, *filter(None, [self.recovery])])
+        notes = filter(None, [*(side.note for side in self.sides), self.recovery])
+        return "; ".join([*self.leaders, *service, *notes])
 
 
 def list_fault_rows(run: StoredRun, spans: Sequence[FaultSpan], leaders: Leaders) -> list[FaultRow]:
@@ -74,34 +82,22 @@ def list_fault_rows(run: StoredRun, spans: Sequence[FaultSpan], leaders: Leaders
     # The checker does not judge the probes with which the run waited in vain.
     if periods and periods[-1].recovery == "not seen" and _has_failed_last_recovery(run):
         periods[-1].recovery = "failed"
-    recoveries = {
-        (kind, at): _describe_recovery(period)
-        for period in periods
-        if period.recovery
-        for kind, at, _ in period.faults
-    }
-    rows = []
+    recoveries = {(kind, at): one for one in periods if one.recovery for kind, at, _ in one.faults}
+    rows, service = [], FaultService(run, spans)
     for span in spans:
-        matching = [] if span.has_missed else statistics[span.kind, round(span.injected, 3)]
-        sides = matching.pop(0)["sides"] if matching else ()
         sentence = span.sentence
         if (extension := span.replaced - span.end) > _EXTENSION_SECONDS_MIN:
             sentence += f", and for another {format_duration(extension)} until the next partition"
-        rows.append(
-            FaultRow(
-                span.begin,
-                max(span.end, span.replaced),
-                span.kind,
-                sentence,
-                span.text,
-                colours.get(span.kind, _DEFAULT_COLOUR),
-                leaders.describe_during(span),
-                sides,
-                span.has_missed,
-                span=span,
-                recovery="" if span.has_missed else recoveries.get((span.kind, round(span.injected, 3)), ""),
-            )
-        )
+        end, colour = max(span.end, span.replaced), colours.get(span.kind, _DEFAULT_COLOUR)
+        changes = describe_leaders_during(leaders, span)
+        row = FaultRow(span.begin, end, span.kind, sentence, span.text, colour, changes, span=span)
+        if not span.has_missed:
+            key = span.kind, round(span.injected, 3)
+            sides = service.list_sides(span, statistics[key].pop(0)["sides"] if statistics[key] else ())
+            returns = service.describe_returns(span)
+            recovery = "; ".join(filter(None, [*returns, _describe_recovery(recoveries.get(key))]))
+            row = replace(row, sides=sides, returns=returns, recovery=recovery)
+        rows.append(row)
     rows += [_build_row_without_history(stored) for rest in statistics.values() for stored in rest]
     rows += _list_unrecognized_faults(run)
     rows.sort(key=lambda row: row.start)
@@ -126,30 +122,34 @@ def _has_failed_last_recovery(run: StoredRun) -> bool:
     return any(problem.kind == "recovery" for problem in run.results.problems)
 
 
-def _describe_recovery(period: PeriodRecord) -> str:
+def _describe_recovery(period: PeriodRecord | None) -> str:
+    """Return what the judge found wanting in the next period without faults, or ""."""
+    if period is None:
+        return ""
     if period.recovery == "not seen":
         return f"recovery not seen in the {format_duration(period.seconds)} without faults"
     if period.recovery == "failed":
         answers, errors = period.service.answers, period.service.errors
-        if not errors:
-            return "did not recover"
-        return f"did not recover: {answers:,} of {answers + errors:,} served after the heal"
-    if period.recovered is None:
-        return "recovered"
-    return (
-        f"recovered {period.recovered:.1f} s after the heal"
-        if period.recovered >= 0.1
-        else "recovered at once"
-    )
+        counts = f": {answers:,} of {answers + errors:,} served after the heal"
+        return f"did not recover{counts * bool(errors)}"
+    if period.service.errors and (period.recovered or 0.0) >= _LATE_SECONDS_MIN:
+        return f"requests were served as before from {period.at + (period.recovered or 0.0):.1f} s on"
+    return ""
 
 
 def _build_row_without_history(stored: Mapping[str, Any]) -> FaultRow:
     name, start, seconds = format_fault_name(stored), stored["at"], stored["seconds"]
     sentence = f"{name} lasted {format_duration(seconds)}"
     leaders = [format_leaders(stored["leaders"])] if stored["leaders"] else []
-    return FaultRow(
-        start, start + seconds, stored["fault"], sentence, name, leaders=leaders, sides=stored["sides"]
-    )
+    sides = [
+        Side(
+            describe_side(one),
+            one["nodes"],
+            Service(one["begun"], one["ok"], first_success=one.get("first ok")),
+        )
+        for one in stored["sides"]
+    ]
+    return FaultRow(start, start + seconds, stored["fault"], sentence, name, leaders=leaders, sides=sides)
 
 
 def _list_unrecognized_faults(run: StoredRun) -> list[FaultRow]:

@@ -47,6 +47,7 @@ _UNSERVED = "Unserved requests"
 _CHECK_REASON_MAX = 390
 """A failed check has no diagram, so its reason may fill a line of the story."""
 _SHORT_REASON_MAX = 160
+_SENTENCE_END = re.compile(r"(?<!\.)\. (?![^\[]*\]|[^(]*\)|[^{]*\}|[^“]*”)")
 _CLIENT_ON_NODE = re.compile(r"(\bprocess \d+) on (?=(\w[\w.-]*\w|\w))")
 
 WRONG_EVENT, ANOMALY, FAILED_CHECK = "First wrong event", "First anomaly", "Failed check"
@@ -98,6 +99,11 @@ class Finding:
         """Whether `reason` can head the report. A longer one stands beside the evidence's diagram."""
         limit = _CHECK_REASON_MAX if self.title in (FAILED_CHECK, _UNSERVED) else _SHORT_REASON_MAX
         return 0 < len(self.reason) <= limit
+
+    @property
+    def gist(self) -> str:
+        """The first sentence of `reason`. A full stop in a list, a quotation or an ellipsis ends none."""
+        return re.split(_SENTENCE_END, self.reason, maxsplit=1)[0]
 
     @property
     def detected_at(self) -> float:

@@ -56,7 +56,7 @@ _SIDES = {
     "majority": "the majority ({nodes})",
     "minority": "the minority ({nodes})",
     "no majority": "nodes without a majority ({nodes})",
-    "still connected": "all nodes, despite the cut links",
+    "still connected": "all nodes",
     "hit": "{nodes}",
     "spared": "the others ({nodes})",
     "requests": "{nodes}",
@@ -346,24 +346,6 @@ def get_fault_statistics(results: Results | None) -> list[dict[str, Any]]:
     """Return the per-fault statistics that the `faults` checker recorded."""
     verdicts = results.verdicts if results is not None else ()
     return next((one.details.get("faults", []) for one in verdicts if one.checker == "faults"), [])
-
-
-def summarize_fault(fault: Mapping[str, Any]) -> str:
-    """Summarize a fault's statistics in one line.
-
-    The line has the fault's name and length, how many operations succeeded on each group of nodes, and which
-    nodes were the leader.
-    """
-    sides = ", ".join(
-        f"{side['side']} ({format_nodes(side['nodes'])}) "
-        + (f"{side['ok']:,} of {side['begun']:,} ok" if side["begun"] else "no requests")
-        + (f" ({format_nodes(side['down'])} down meanwhile)" if "down" in side else "")
-        for side in fault["sides"]
-    )
-    led = format_leaders(fault["leaders"])
-    return (
-        f"{format_fault_name(fault)}, {format_duration(fault['seconds'])}: {sides}{f'; {led}' if led else ''}"
-    )
 
 
 def describe_side(side: Mapping[str, Any]) -> str:

@@ -13,8 +13,8 @@ from splitbrain.harness.faults.wording import format_nodes
 from splitbrain.harness.records.leadership import LeadershipRecord
 from splitbrain.harness.report.fault_spans import FaultSpan
 from splitbrain.harness.report.findings import Finding
-from splitbrain.harness.report.formatting import format_seconds
-from splitbrain.harness.report.roles import DEPOSED, LEADER, RoleTimeline
+from splitbrain.harness.report.formatting import format_duration, format_seconds
+from splitbrain.harness.report.leaders import DEPOSED, LEADER, Leaders
 
 _UNKNOWN = "not known"
 
@@ -31,9 +31,7 @@ class InvolvedNode(NamedTuple):
         return f"{self.label}: {self.name}{f' ({self.note})' if self.note else ''}."
 
 
-def describe_contacted_node(
-    finding: Finding, roles: RoleTimeline, leadership: LeadershipRecord
-) -> InvolvedNode:
+def describe_contacted_node(finding: Finding, roles: Leaders, leadership: LeadershipRecord) -> InvolvedNode:
     label = "The client talked to"
     if leadership.has_routing_clients:
         note = "it chooses the node for each write and consistent read itself"
@@ -49,15 +47,18 @@ def describe_contacted_node(
 
 
 def describe_leader(
-    finding: Finding, roles: RoleTimeline, leadership: LeadershipRecord, announced: str
+    finding: Finding, roles: Leaders, leadership: LeadershipRecord, announced: str
 ) -> InvolvedNode:
-    """Name the leader at the finding's time. `announced` is from `leaders.format_announced_leaders`."""
+    """Name the leader at the finding's time. `announced` is from `format_announced_leaders`."""
     label = f"{leadership.title.capitalize()} at {format_seconds(finding.at)}"
+    last, age = roles.find_last_sighting(finding.client_node, finding.at), ""
+    if last:
+        age = f"the system had named {last.node} {format_duration(finding.at - last.at)} earlier"
     if leader := roles.find_leader(finding.client_node, finding.at):
-        return InvolvedNode(label, leader)
+        return InvolvedNode(label, leader, age)
     if announced:  # a node logs its takeover, but not the loss of its leadership
         return InvolvedNode(f"The last node to become the {leadership.title}", announced)
-    return InvolvedNode(label, _UNKNOWN)
+    return InvolvedNode(label, _UNKNOWN, age)
 
 
 def describe_victims(faults: Sequence[FaultSpan]) -> InvolvedNode:

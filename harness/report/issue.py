@@ -32,6 +32,7 @@ from splitbrain.harness.report.markdown import Document
 from splitbrain.harness.report.operation_table import OperationRow, list_nearest_rows
 from splitbrain.harness.report.reproduction import describe_client, list_injection_hints
 from splitbrain.harness.report.run_files import StoredRun, read_config_files
+from splitbrain.harness.report.script_steps import list_script_steps
 from splitbrain.harness.report.services import FailedService, find_failed_service
 from splitbrain.harness.report.story import Analysis, Story, analyze, describe_restart
 from splitbrain.harness.store import (
@@ -54,6 +55,8 @@ from splitbrain.harness.verdict import ADVICE
 _LENGTH_MAX = 55_000
 """No file is added that would exceed this length. GitHub accepts 65,536 characters."""
 _OTHER_FAULTS_MAX = 20
+_SCRIPT_STEPS_MAX = 50
+_CELL_LENGTH_MAX = 200
 _ERRORS_MAX = 2
 _ISSUES_MAX = 6
 _FILE_LENGTH_MAX = 20_000
@@ -199,9 +202,14 @@ def _add_steps(text: Document, run: StoredRun, story: Story, setup: SetupRecord)
         describe_load(run.test, run.results, run.history),
         *map(str, story.steps),
     ]
-    if story.steps and (story.explanation is None or story.explanation.finding.window):
+    script = list_script_steps(run)
+    if story.steps and not script and (story.explanation is None or story.explanation.finding.window):
         steps.append("End all faults, wait for the system to recover, and read its data.")
     text.add_list(steps, is_numbered=True)
+    if shown := script[-_SCRIPT_STEPS_MAX:]:
+        text.add_paragraph(f"The test's {'last ' * (shown != script)}calls and faults, in order:")
+        calls = [(format_seconds(at), *(one[:_CELL_LENGTH_MAX] for one in cells)) for at, *cells in shown]
+        text.add_table(("at", "node", "step", "outcome"), calls)
     text.add_paragraph(story.basis)
     text.add_paragraph(*list_injection_hints(story))
     if others := story.other_steps:
@@ -209,7 +217,7 @@ def _add_steps(text: Document, run: StoredRun, story: Story, setup: SetupRecord)
             at = story.steps[0].at if story.steps else 0.0
             nearest = sorted(others, key=lambda one: abs(one.at - at))[:_OTHER_FAULTS_MAX]
             rest = len(others) - len(nearest)
-            text.add_list([*map(str, sorted(nearest)), f"{rest} more are left out." * bool(rest)])
+            text.add_list([*map(str, sorted(nearest)), f"Left out: {rest} more." * bool(rest)])
     if requests := setup.requests or {name: [line] for name, line in run.test.requests.items()}:
         text.add_paragraph("The clients' requests, with braces around the parts that vary:")
         text.add_code("\n".join(f"{name}: {line}" for name, lines in requests.items() for line in lines))
@@ -283,7 +291,7 @@ def _add_proof(text: Document, story: Story, results: Results) -> None:
         if main.calls:
             text.add_paragraph(
                 f"These calls carried the request's ID, {main.calls.followed}"
-                + f" ({main.calls.left_out} more are left out)" * bool(main.calls.left_out)
+                + f" (left out: {main.calls.left_out} more)" * bool(main.calls.left_out)
                 + ":"
                 if main.calls.followed
                 else "These calls were nearest in time. Some may belong to other requests:"
@@ -312,7 +320,7 @@ def _add_variants(text: Document, story: Story, variants: Sequence[str]) -> None
         text.add_paragraph("These seem to be variants of the same bug:")
         text.add_list(titles[:_VARIANTS_MAX])
     if rest := titles[_VARIANTS_MAX:]:
-        text.add_paragraph(f"{len(rest)} more are left out.")
+        text.add_paragraph(f"Left out: {len(rest)} more.")
     if others := [title for title in story.other_symptoms if title not in titles]:
         text.add_paragraph(f"The run also showed: {'; '.join(others)}.")
 
@@ -336,7 +344,7 @@ def _add_logs(text: Document, analysis: Analysis, story: Story) -> None:
         text.add_paragraph(f"The last entries that {first.node} logged before it exited, one line of each:")
         text.add_code(first.last_entries, line_max=LINE_LENGTH_MAX)
     if lines := choose_key_lines(analysis.logs, story):
-        text.add_paragraph("Selected lines from the time of the faults and the failure, one of each kind:")
+        text.add_paragraph("Selected lines from the time of the faults and the failure:")
         text.add_code("\n".join(map(str, lines)), line_max=LINE_LENGTH_MAX)
     elif not errors:
         text.add_paragraph("No unusual line was found." if analysis.logs else "The nodes left no logs.")

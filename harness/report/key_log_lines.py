@@ -2,6 +2,7 @@
 
 A line matters more if it names the failed request, is severe, or is of a kind that no node logged before the
 first fault. Each kind of line is quoted once, so a warning that repeats does not crowd out the others.
+Each node in the proof is quoted, with the kinds that are new to it: every leader logs its election alike.
 """
 
 from __future__ import annotations
@@ -17,6 +18,8 @@ from splitbrain.harness.report.story import Story
 
 LINES_MAX = 12
 LINE_LENGTH_MAX = 350
+_OWN_LINES = 3
+"""How many of them are reserved for each node in the proof."""
 _NEAR_SECONDS = 3.0
 _VARIABLE = re.compile(r"\w*\d\w*")
 _WHOLE_SECONDS = re.compile(r"\d:\d\d:\d\d(?![.,:]\d)")
@@ -40,6 +43,7 @@ def choose_key_lines(logs: Sequence[Log], story: Story) -> list[QuotedLine]:
     first_fault = min((one.at for one in (*story.steps, *story.other_steps)), default=0.0)
     identifier = main.calls.followed if main and main.calls else ""
     suspects = main.finding.nodes if main else ()
+    witnesses = {*suspects, *(row.node for row in main.operations)} if main else set()
     quoted = {_compute_form(line) for error in story.errors for line in error.excerpt.splitlines()}
     lines = [
         (QuotedLine(at, log.node, text), level, _compute_form(text))
@@ -47,7 +51,8 @@ def choose_key_lines(logs: Sequence[Log], story: Story) -> list[QuotedLine]:
         for at, text, level in zip(log.times, log.lines, log.levels, strict=True)
         if text[:1].strip() and not text.endswith("):")  # one line of a trace says nothing
     ]
-    routine = {form for line, _, form in lines if _is_surely_before(line, first_fault)}
+    earlier = {(line.node, form) for line, _, form in lines if _is_surely_before(line, first_fault)}
+    routine = {form for _, form in earlier}
     counts = Counter(form for _, _, form in lines)
     begin, end = min(moments, default=0.0), max(moments) if main else float("inf")
     ranked = []
@@ -57,15 +62,22 @@ def choose_key_lines(logs: Sequence[Log], story: Story) -> list[QuotedLine]:
         )
         severity = max(level - LEVELS.index("info"), 0)
         is_in_period = severity > 0 if line.at is None else begin - 1 <= line.at <= end + 1
-        if has_id or (is_in_period and form not in quoted and form not in routine):
+        is_witness = line.node in witnesses
+        if has_id or (is_in_period and form not in quoted and (is_witness or form not in routine)):
             distance = min((abs(line.at - one) for one in moments if line.at is not None), default=end)
             score = 9 * has_id + severity + (distance < _NEAR_SECONDS) + (line.node in suspects)
             score += counts[form] <= len(logs)
-            ranked.append((-score, distance, position, str(position) if has_id else form))
-    best: dict[str, int] = {}
-    for *_, position, form in sorted(ranked):
-        best.setdefault(form, position)
-    chosen = [lines[position][0] for position in sorted([*best.values()][:LINES_MAX])]
+            is_usual = not has_id and (line.node, form) in earlier
+            kind = line.node * is_witness, str(position) if has_id else form
+            ranked.append((is_usual, -score, distance, position, kind))
+    best: dict[tuple[str, str], tuple[int, int]] = {}
+    turns = Counter[str]()
+    for is_usual, *_, position, kind in sorted(ranked):
+        if kind not in best and not (is_usual and turns[kind[0]]):
+            best[kind] = min(turns[kind[0]], _OWN_LINES) if kind[0] else _OWN_LINES, position
+            turns[kind[0]] += 1
+    first = sorted(best.values(), key=lambda one: one[0])[:LINES_MAX]
+    chosen = [lines[position][0] for position in sorted(position for _, position in first)]
     return sorted(chosen, key=lambda one: (one.at is None, one.at or 0.0))
 
 

@@ -20,7 +20,6 @@ from splitbrain.harness.faults.timeline import (
 from splitbrain.harness.history import History
 from splitbrain.harness.records.log_patterns import LogPatterns
 from splitbrain.harness.records.raft_logs import COMMON_PATTERNS
-from splitbrain.harness.report.fault_spans import list_kills_at_calls
 from splitbrain.harness.report.logs import Log
 from splitbrain.harness.store.protocol_trace import ProtocolEvent
 
@@ -75,8 +74,10 @@ def _extract_node_kill_events(history: History, roles: Sequence[ProtocolEvent]) 
         )
         dead = condition.dead
     for fault in list_injected_faults(history):
-        yield from (ProtocolEvent(at, node, ended=True) for at, node in list_kills_at_calls(fault))
         begin, end = fault.begin_ns / 1e9, fault.end_ns / 1e9
+        yield from (
+            ProtocolEvent(begin + at, node, ended=True) for at, node in fault.record.list_kill_times()
+        )
         for node in (fault.record.fell or ()) if isinstance(fault.record, CrashPointRecord) else ():
             # A role that was logged during the fault may be that of the restarted process.
             if not any(step.node == node and begin <= step.at <= end for step in roles):

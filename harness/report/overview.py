@@ -7,38 +7,31 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 
 from splitbrain.checkers.service_account import get_service_account
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.faults.kinds.narration import join_words
+from splitbrain.harness.faults.operations import SCRIPT, SCRIPT_CALL
 from splitbrain.harness.history import FAIL
 from splitbrain.harness.records.spec import IDLE
-from splitbrain.harness.report import explanation, run_files, run_logs
+from splitbrain.harness.report import run_files, run_logs
+from splitbrain.harness.report.account import RunAccount, build_account
 from splitbrain.harness.report.downtime import (
     describe_downtime,
     list_downtime_after_heals,
     list_stored_downtime,
 )
-from splitbrain.harness.report.fault_spans import list_fault_spans
-from splitbrain.harness.report.fault_table import FaultRow, count_faults, list_fault_rows
-from splitbrain.harness.report.formatting import (
-    add_availability,
-    build_headline,
-    format_duration,
-    get_fault_statistics,
-    pluralize,
-    summarize_fault,
-)
-from splitbrain.harness.report.leader_periods import Leaders, find_leaders
+from splitbrain.harness.report.fault_table import FaultRow, count_faults
+from splitbrain.harness.report.formatting import add_availability, build_headline, format_duration, pluralize
 from splitbrain.harness.report.logs import Log
 from splitbrain.harness.report.outage_story import may_be_outage
 from splitbrain.harness.report.run_files import StoredRun
 from splitbrain.harness.report.story import analyze
-from splitbrain.harness.report.topology import Topology
 from splitbrain.harness.report.unfinished import describe_interrupted_wait
-from splitbrain.harness.store import FAILED, Results
+from splitbrain.harness.store import FAILED, Results, StoreError, read_test_record
 from splitbrain.harness.store.anomalies import rank_anomalies
 from splitbrain.harness.terminal import make_printable
 
@@ -56,14 +49,8 @@ _LINE_LENGTH = 115
 """About how many characters of a fault's sentence fit into one line of a wide page."""
 
 
-@dataclass(frozen=True, slots=True)
-class Overview:
-    """The account of a run, whatever its outcome."""
-
-    run: StoredRun
-    topology: Topology
-    leaders: Leaders
-    faults: Sequence[FaultRow]
+class Overview(RunAccount):
+    """The account of a run in words, whatever its outcome."""
 
     @property
     def first_faults(self) -> Sequence[FaultRow]:
@@ -128,10 +115,11 @@ class Overview:
         if not self.run.history:
             return []
         during_faults = describe_downtime(self.run.history, self.faults)
-        spans = [row.span for row in self.faults if row.span and not row.has_missed]
         notes = {
             "unfinished": describe_interrupted_wait(self.run),
-            "outage": " ".join([during_faults, *list_downtime_after_heals(self.run.results, spans)]).strip(),
+            "outage": " ".join(
+                [during_faults, *list_downtime_after_heals(self.run.results, self.spans)]
+            ).strip(),
         }
         return [(label, text) for label, text in notes.items() if text]
 
@@ -168,15 +156,17 @@ class Overview:
 
 
 def build_overview(run: StoredRun, logs: Sequence[Log]) -> Overview:
-    topology = Topology.from_run(run)
-    spans = (
-        list_fault_spans(run.history, run.nodes, with_missed=True, datacenters=topology.datacenters)
-        if run.history
-        else []
-    )
-    steps = explanation.list_protocol_events(run, explanation.select_complete_logs(logs))
-    leaders = find_leaders(steps, spans, topology, is_traced=bool(run.steps))
-    return Overview(run, topology, leaders, list_fault_rows(run, spans, leaders))
+    return Overview(*build_account(run, logs))
+
+
+def count_operations(directory: Path, results: Results) -> int:
+    """Return the number of the clients' operations. A scripted test's own calls count too."""
+    with suppress(OSError, StoreError):
+        if read_test_record(directory).nemesis == SCRIPT:
+            run = run_files.load(directory)
+            calls = history.nemesis if (history := run.script_history or run.history) else ()
+            return results.operations + sum(begun.f == SCRIPT_CALL for begun, _ in calls)
+    return results.operations
 
 
 def _format_service_lines(overview: Overview) -> list[str]:
@@ -211,4 +201,4 @@ def read_terminal_lines(directory: Path, results: Results) -> list[str]:
             lines.append(f"cluster: {cluster}")
         return lines + overview.format_fault_lines()
     except Exception:  # no error may hide the verdict, and writing the report has recorded it
-        return [results.summary, *map(summarize_fault, get_fault_statistics(results))]
+        return [results.summary]

@@ -100,7 +100,6 @@ def _get_template_environment(directory: Path) -> Environment:
         "glossed": formatting.add_gloss,
         "named": formatting.OUTCOME_NAMES.__getitem__,
         "unbroken": lambda text: re.sub(r"(?<=\d) (?=s\b)", "\N{NO-BREAK SPACE}", text),
-        "side": formatting.describe_side,
         "code_spans": CODE_SPAN.split,
         "count": lambda number: f"{number:,}",
     }

@@ -165,7 +165,9 @@ def load(directory: Path) -> StoredRun:
         "the run ended before it was judged; `splitbrain check` judges the recorded history",
         warnings,
     )
-    history = None if explain_absent_history(test) else _read_history(files, "history.jsonl", warnings)
+    history = (
+        None if explain_absent_history(test) else _read_history(files, "history.jsonl", results, warnings)
+    )
     if test is not None and history is not None:
         history = add_error_codes(test, history)
         if results is not None:
@@ -288,14 +290,17 @@ def _read_record(
     return None
 
 
-def _read_history(files: PublicFiles, name: str, warnings: list[str]) -> History | None:
+def _read_history(
+    files: PublicFiles, name: str, results: Results | None, warnings: list[str]
+) -> History | None:
     try:
         history = History.read(paths.require_safe_path(files.directory / name))
         if (hidden := files.read_if_changed(name)) is not None:
             events = decode_lines(b"\n".join(hidden.split(b"\n")[: len(history)]))
             history = History(events, source=history.source, warnings=history.warnings)
     except FileNotFoundError:
-        warnings.append(f"{name} is missing: nothing was recorded.")
+        why = "the history was not kept" if results and results.seconds else "nothing was recorded"
+        warnings.append(f"{name} is missing: {why}.")
     except (BrokenHistory, InvalidEventLine, OSError, StoreError) as error:
         warnings.append(files.secrets.hide(f"The history cannot be trusted, so it is not shown: {error}."))
     else:

@@ -9,7 +9,6 @@ import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from splitbrain.harness.faults.operations import SCRIPT
 from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.records.failure_kinds import format_title
 from splitbrain.harness.records.standings import is_open
@@ -153,10 +152,9 @@ def _list_log_errors(run: StoredRun) -> list[tuple[str, LoggedError]]:
 def _build_report_content(analysis: Analysis) -> tuple[dict[str, Any], dict[str, Any]]:
     """Return the report's content as two dicts: the data for its JavaScript, and its template variables."""
     from splitbrain.harness.report import (
+        account,
         cycle,
         evidence,
-        explanation,
-        fault_spans,
         invariant_proof,
         linearization,
         logs,
@@ -167,10 +165,10 @@ def _build_report_content(analysis: Analysis) -> tuple[dict[str, Any], dict[str,
         shades,
     )
     from splitbrain.harness.report.findings import order_evidence
-    from splitbrain.harness.report.overview import build_overview
+    from splitbrain.harness.report.overview import Overview
 
     run, found = analysis.run, analysis.logs
-    history, overview = run.history, build_overview(run, found)
+    history, overview = run.history, Overview(*analysis.account)
     seconds = series.get_duration_seconds(history) if history is not None else 0.0
     data: dict[str, Any] = {"seconds": seconds}
     shown: dict[str, Any] = {
@@ -211,7 +209,7 @@ def _build_report_content(analysis: Analysis) -> tuple[dict[str, Any], dict[str,
     ]
     # A broken invariant ends the run after the last event of its history.
     shown["seconds"] = max([seconds, *(finding.at for finding in findings if finding.violation)])
-    spans = fault_spans.list_fault_spans(history, run.nodes) if history is not None else []
+    spans = overview.spans
     data["moments"] = [
         *({"at": one.begin, "kind": "fault", "text": f"Begins: {one.text}"} for one in spans),
         *(
@@ -222,7 +220,7 @@ def _build_report_content(analysis: Analysis) -> tuple[dict[str, Any], dict[str,
         *({"at": one.finding.at, "kind": "wrong", "text": one.sentences[0]} for one in shown["explanations"]),
     ]
     shown["logs"] = found
-    if steps := explanation.list_protocol_events(run, found):
+    if steps := account.list_protocol_events(run, found):
         data["protocol"] = protocol.build_protocol_diagram_data(
             steps, run.nodes, lasted, run.results, history
         )
@@ -284,9 +282,7 @@ def _build_history_content(overview: Overview, data: dict[str, Any]) -> dict[str
     used = {operations.fs[code] for code in set(operations.f.tolist())}
     return {
         "marks": [mark for number, mark in enumerate(marks) if any(fault.mark == number for fault in faults)],
-        "steps": script_steps.list_script_steps(run.script_history or history, nodes)
-        if run.test and run.test.nemesis == SCRIPT
-        else [],
+        "steps": script_steps.list_script_steps(run),
         "lasted": shades.label_faults(faults, marks),
         "functions": [(code, f) for code, f in enumerate(operations.fs) if f in used],
         "latencies": latencies,

@@ -6,28 +6,29 @@ The report's first screen, the terminal and issue.md all show this one `Story`.
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import NamedTuple
 
+from splitbrain.harness.faults.kinds import get_fault_kind
 from splitbrain.harness.faults.kinds.narration import join_words, quote
 from splitbrain.harness.faults.requests import is_transaction_end
 from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.report import call_diagram, divergence, explanation, run_files, run_logs
+from splitbrain.harness.report.account import RunAccount, build_account
 from splitbrain.harness.report.expectations import describe_expectation
 from splitbrain.harness.report.explanation import Explanation
-from splitbrain.harness.report.fault_spans import FaultSpan, list_fault_spans
+from splitbrain.harness.report.fault_spans import FaultSpan
 from splitbrain.harness.report.findings import Finding
 from splitbrain.harness.report.formatting import build_headline, format_seconds, pluralize
 from splitbrain.harness.report.key_faults import choose_key_faults, get_fault_time, has_refused
+from splitbrain.harness.report.leader_sentences import describe_succession
+from splitbrain.harness.report.leaders import LEADER, Leaders
 from splitbrain.harness.report.logs import Log
 from splitbrain.harness.report.outage_story import tell_outage
-from splitbrain.harness.report.returns import NodeReturns
-from splitbrain.harness.report.roles import LEADER, RoleTimeline
 from splitbrain.harness.report.run_files import StoredRun
-from splitbrain.harness.report.topology import Topology
 from splitbrain.harness.store import FAILED, ProblemRecord, Results
 from splitbrain.harness.store.anomalies import list_deciding_problems, rank_anomalies
 from splitbrain.harness.store.calls import Call
@@ -116,6 +117,7 @@ class Analysis(NamedTuple):
 
     run: StoredRun
     logs: Sequence[Log]
+    account: RunAccount
     explanations: Sequence[Explanation]
     story: Story | None
     """None unless the run has failed, or has shown an allowed anomaly."""
@@ -127,10 +129,13 @@ def analyze(run: StoredRun) -> Analysis:
         run = replace(run, results=divergence.relabel_reads_of_diverged_replicas(run.history, run.results))
     findings = explanation.list_findings(run)
     logs = run_logs.read_logs(run, findings[-1].at if findings else None)
-    explanations = explanation.build_explanations(run, findings, logs)
+    account = build_account(run, logs, (findings[-1].missing_on or findings[-1].nodes) if findings else ())
+    explanations = explanation.build_explanations(account, findings)
     has_failed = run.results is not None and run.results.outcome in FAILED
-    story = _build_story(run, logs, next(iter(explanations), None)) if has_failed or explanations else None
-    return Analysis(run, logs, explanations, story)
+    story = (
+        _build_story(account, logs, next(iter(explanations), None)) if has_failed or explanations else None
+    )
+    return Analysis(run, logs, account, explanations, story)
 
 
 def read_terminal_lines(directory: Path, lines_max: int = TERMINAL_LINES_MAX, symptom: str = "") -> list[str]:
@@ -148,22 +153,20 @@ def read_story(directory: Path, key: str = "") -> Story | None:
     return None
 
 
-def _build_story(run: StoredRun, logs: Sequence[Log], main: Explanation | None) -> Story:
-    results = run.subject
+def _build_story(account: RunAccount, logs: Sequence[Log], main: Explanation | None) -> Story:
+    run, results = account.run, account.run.subject
     assert results is not None and run.results is not None
     finding = main.finding if main else _locate_forbidden_line(results, logs)
-    spans: list[FaultSpan] = []
-    if run.history is not None and len(run.history):
-        failed_nodes = (finding.missing_on or finding.nodes) if finding else ()
-        spans = list_fault_spans(
-            run.history, run.nodes, failed_nodes=failed_nodes, datacenters=Topology.from_run(run).datacenters
-        )
-    spans = [_place_at_call(one, run.calls) for one in spans]
+    spans = [_place_at_call(one, run.calls) for one in account.spans]
+    rows = [row for row in account.faults if row.span and not row.has_missed]
+    returns = {
+        span: "".join(f" {one}." for one in row.returns if get_fault_kind(span.kind).kills)
+        for span, row in zip(spans, rows, strict=True)
+    }
     carrying = call_diagram.list_carrying_calls(run.calls, main.operations) if main else []
     outage = tell_outage(run, finding, spans, logs)
     focus = outage.to_finding() if outage else _add_dependencies(run, finding)
     chosen = choose_key_faults(spans, focus, carrying, run.repeats)
-    roles = explanation.build_role_timeline(run, spans, logs)
     until = finding.detected_at if finding else results.seconds
     headline, _, why = build_headline(results)
     errors = [
@@ -195,18 +198,13 @@ def _build_story(run: StoredRun, logs: Sequence[Log], main: Explanation | None) 
     proof[1:1] = _THIRD_PARTY_REMEDY.findall(
         "\n".join(one.message for one in list_deciding_problems(results))
     )[:1]
-    returns = NodeReturns(None if explanation.has_routing_clients(run) else run.history, spans)
     own = list_keys(results)
     return Story(
         headline,
         describe_expectation(run.test, results),
-        _list_steps(chosen.spans, roles, until, run.calls, carrying, returns),
+        _list_steps(chosen.spans, account.leaders, until, run.calls, carrying, returns),
         run.explain_unknown_faults() if run.history is None else chosen.basis,
-        [
-            Step(one.begin, f"{one.sentence}. {returns.describe(one)}".rstrip())
-            for one in spans
-            if one not in chosen.spans
-        ],
+        [Step(one.begin, f"{one.sentence}.{returns[one]}") for one in spans if one not in chosen.spans],
         [*dict.fromkeys(filter(None, proof))] or [results.summary],
         main,
         errors,
@@ -283,17 +281,17 @@ def _describe_transaction(span: FaultSpan, calls: Sequence[Call]) -> str:
 
 def _list_steps(
     spans: Sequence[FaultSpan],
-    roles: RoleTimeline,
+    leaders: Leaders,
     until: float,
     calls: Sequence[Call],
     carrying: Sequence[Call],
-    returns: NodeReturns,
+    returns: Mapping[FaultSpan, str],
 ) -> list[Step]:
     """Put ranked faults in order, with what the logs add about the leader up to the time `until`."""
     steps, told = [], list[str]()
     for rank, span in sorted(enumerate(spans), key=lambda pair: pair[1].begin):
-        leaders = [node for node in roles.datacenters if roles.find_role(node, span.requested) == LEADER]
-        note = roles.describe_succession(span, until)
+        names = [one.node for one in span.leaders]
+        note = describe_succession(leaders, span, until)
         if any(has_refused(span, one) for one in carrying):
             note = "A refused call carried the failed request's ID."
         elif span.is_at_request and any(one.fault and get_fault_time(one) == span.begin for one in carrying):
@@ -301,13 +299,11 @@ def _list_steps(
         elif span.is_at_request:
             note = _describe_transaction(span, calls) or note
         if not (span.is_ambient or span.is_at_request):
-            is_news = not (note or span.was_aimed_at_leader) and leaders != told
-            if is_news and len(leaders) == 1 < len(roles.datacenters):
-                is_named = f"{leaders[0]} ({LEADER})" in span.sentence
-                note = "" if is_named else f"The leader before it was {leaders[0]}."
-            told = leaders
-        sentences = f"{span.sentence}.", note, returns.describe(span)
-        steps.append(Step(span.begin, " ".join(filter(None, sentences)), rank, span))
+            if not note and names != told and len(names) == 1 < len(leaders.homes):
+                note = "" if LEADER in span.sentence else f"The leader before it was {names[0]}."
+            told = names
+        text = f"{span.sentence}. {note}".rstrip() + returns[span]
+        steps.append(Step(span.begin, text, rank, span))
     return steps
 
 

@@ -158,7 +158,7 @@ class PhaseRunner:
         nemesis = test.nemesis.nemesis
         self._interactive = nemesis if isinstance(nemesis, InteractiveNemesis) else None
         if self._interactive is not None:
-            self._interactive.attach(environment, self.stop)
+            self._interactive.attach(environment, self.stop, self.driver.now)
 
     async def run(self, on_start: Callable[[], None] = lambda: None) -> None:
         """Run all phases, and close the clients. Raises StoppedAtViolation and UnwritableHistory.

@@ -28,7 +28,7 @@ from splitbrain.harness.scripted.requests import BlockingClient, Request, copy_a
 from splitbrain.harness.scripted.session import RunEnded, Session
 from splitbrain.harness.scripted.unrecorded import Writer
 from splitbrain.harness.store import KEPT
-from splitbrain.harness.systems import Reconfigurable, System, has_settled, try_fetch_leader
+from splitbrain.harness.systems import Reconfigurable, System, has_settled
 from splitbrain.harness.systems.described.system import DescribedSystem
 from splitbrain.harness.systems.support.http import HttpClient, HttpResponse
 from splitbrain.harness.systems.unsettled import Unsettled, find_unsettled_node
@@ -247,7 +247,7 @@ class ScriptedCluster:
             )
 
         def fetch_leader() -> str:
-            leader = self._session.query(lambda run: try_fetch_leader(run.system, run.cluster, run.options))
+            leader = self._session.query(self._session.faults.fetch_leader)
             if leader is None or leader == other_than:
                 raise AssertionError(
                     "there is no leader" if leader is None else f"{leader} is still the leader"

@@ -30,6 +30,7 @@ from splitbrain.harness.generator import (
 )
 from splitbrain.harness.generator.core import identify_fault
 from splitbrain.harness.history import NEMESIS, Op
+from splitbrain.harness.systems import try_fetch_leader
 from splitbrain.harness.test import Environment, FaultChartStyle, Nemesis, Package, Test
 from splitbrain.harness.worlds import InjectionError
 from splitbrain.nemesis import FaultTiming
@@ -67,6 +68,9 @@ class ScriptedFaults:
         """The events of the test's own operations."""
         self.load_keys: set[str] = set()
         """The keys that a background load has used."""
+        self.leaders: list[tuple[float, str | None]] = []
+        """Each answer that the test's `leader()` got, with its time in seconds."""
+        self._now: Callable[[], int] = lambda: 0
         self._has_ended = False
         self._end_main_phase: Callable[[], None] = lambda: None
         self._waiting: list[PendingOperation] = []
@@ -93,11 +97,19 @@ class ScriptedFaults:
             pending.key = next(self._numbers)
         self._waiting.append(pending)
 
-    def attach(self, environment: Environment, end_main_phase: Callable[[], None]) -> None:
+    def attach(
+        self, environment: Environment, end_main_phase: Callable[[], None], now: Callable[[], int]
+    ) -> None:
         """Give the test access to the cluster. Implements `harness.test.InteractiveNemesis`."""
-        self._end_main_phase = end_main_phase
+        self._end_main_phase, self._now = end_main_phase, now
         self.loop = asyncio.get_running_loop()
         self.environment.set_result(environment)
+
+    async def fetch_leader(self, environment: Environment) -> str | None:
+        """Ask the system for its leader, and keep the answer for the history."""
+        leader = await try_fetch_leader(environment.system, environment.cluster, environment.options)
+        self.leaders.append((self._now() / 1e9, leader))
+        return leader
 
     def note_load_key(self, key: int | str) -> None:
         self.load_keys.add(str(key))

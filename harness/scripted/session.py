@@ -334,7 +334,7 @@ class Session:
     def _submit_end(self, outcome: dict[str, Any]) -> None:
         async def end_script(environment: Environment) -> Any:
             await asyncio.gather(*(cleanup() for cleanup in self.cleanups), return_exceptions=True)
-            return outcome
+            return outcome | {"leaders": self.faults.leaders} if self.faults.leaders else outcome
 
         for abandon in self.open_calls.copy():  # the end waits for every operation
             abandon()

@@ -202,7 +202,8 @@ def record_outcome(
     from splitbrain.harness.report import overview
     from splitbrain.harness.report.responses import format_response_lines
 
-    totals = f"{results.operations:>7,} ops in {results.seconds:5.1f} s  {_find_report_path(directory)}"
+    operations = overview.count_operations(directory, results)
+    totals = f"{operations:>7,} ops in {results.seconds:5.1f} s  {_find_report_path(directory)}"
     cuts = node_files.describe_shortened_logs(directory)
     speed = record.speed if (record := _read_record(directory)) else 1
     account = overview.read_terminal_lines(directory, results)

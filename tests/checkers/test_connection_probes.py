@@ -4,11 +4,12 @@ import pytest
 
 from splitbrain.checkers.faults import FaultEffectiveness
 from splitbrain.harness.history import NEMESIS, History, Op
-from splitbrain.harness.report.formatting import summarize_fault
+from splitbrain.harness.report.formatting import describe_side
 
 
 @pytest.mark.parametrize(
-    ("f", "key", "label"), [("probe", "connection", "connection probes"), ("submit", "order", "requests")]
+    ("f", "key", "label"),
+    [("probe", "connection", "connection probes (front)"), ("submit", "order", "front")],
 )
 def test_the_line_of_a_fault_says_what_it_counts(f, key, label):
     start, stop = (("info", NEMESIS, name, None, {"nodes": ["back"]}) for name in ("start-kill", "stop-kill"))
@@ -18,4 +19,5 @@ def test_the_line_of_a_fault_says_what_it_counts(f, key, label):
     nodes = ("front", "back")
     checker = FaultEffectiveness(asked=(), servers=nodes, nodes=nodes, requests_to=("front",), seconds=1)
     [fault] = checker.check(history).details["faults"]
-    assert f": {label} (front) 1 of 1 ok" in summarize_fault(fault)
+    [side] = fault["sides"]
+    assert (describe_side(side), side["ok"], side["begun"]) == (label, 1, 1)

@@ -10,6 +10,7 @@ import msgspec
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.harness.history import COMPARE, History
 from splitbrain.harness.report import run_files, run_logs
+from splitbrain.harness.report.account import build_account
 from splitbrain.harness.report.explanation import build_explanations, list_findings
 from splitbrain.harness.run.checking import check_history_and_decide_outcome
 from splitbrain.harness.terminal import make_printable
@@ -20,7 +21,8 @@ def explain_run(directory: Path) -> list[str]:
     run = run_files.load(directory)
     findings = list_findings(run)
     logs = run_logs.read_logs(run, findings[-1].at) if findings else []
-    return [make_printable(line) for one in build_explanations(run, findings, logs) for line in one.sentences]
+    explanations = build_explanations(build_account(run, logs), findings)
+    return [make_printable(line) for one in explanations for line in one.sentences]
 
 
 class Story:

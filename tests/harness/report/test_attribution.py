@@ -19,12 +19,11 @@ from splitbrain.harness import report
 from splitbrain.harness.history import History
 from splitbrain.harness.registry import create_system
 from splitbrain.harness.report import run_files, series
+from splitbrain.harness.report.account import build_account
 from splitbrain.harness.report.divergence import relabel_reads_of_diverged_replicas
 from splitbrain.harness.report.explanation import Explanation, build_explanations, list_findings
-from splitbrain.harness.report.fault_spans import FaultSpan
 from splitbrain.harness.report.formatting import format_duration
 from splitbrain.harness.report.logs import Log
-from splitbrain.harness.report.roles import RoleTimeline
 from splitbrain.harness.verdict import Evidence, Verdict
 from tests.harness.report.stories import Story
 
@@ -40,7 +39,7 @@ def explain_with_logs(story: Story, system: str, **lines: dict[float, str]) -> E
     leadership = adapter.leadership.to_record(adapter.log_patterns)
     run = replace(run, test=msgspec.structs.replace(run.test, system=system, leadership=leadership))
     logs = [Log(node, "", 0, [*log.values()], [], [*log], 0, 0) for node, log in lines.items()]
-    return build_explanations(run, list_findings(run), logs)[0]
+    return build_explanations(build_account(run, logs), list_findings(run))[0]
 
 
 def test_a_leader_that_a_fault_deposed_is_not_shown_as_an_untouched_follower(story: Story) -> None:
@@ -259,15 +258,7 @@ def test_a_logged_takeover_outranks_the_leader_that_the_system_named_last(story:
     story.read_stale_value(5, "n2")
     story.explain()
     explained = explain_with_logs(story, "patroni", n1={4: "database system is ready to accept connections"})
-    assert "Primary at 5.000 s: n1." in explained.sentences[1]
-
-
-def test_a_leader_is_unknown_after_the_system_has_named_none() -> None:
-    reports = ((1.0, "n1"), (4.0, None), (6.0, "n2"), (8.0, None))
-    pause = FaultSpan(1.0, 1.0, 9.0, frozenset({"n1"}), "n1", "pause of n1", False, True, reports)
-    roles = RoleTimeline([], [pause], {"n1": "dc1", "n2": "dc1"})
-    assert [roles.find_leader("n1", at) for at in (3, 5, 7)] == ["n1", None, "n2"]
-    assert roles.find_role("n1", 8.5) == "the deposed leader"
+    assert "Primary at 5.000 s: n1 (the system had named n1 1.00 s earlier)." in explained.sentences[1]
 
 
 @pytest.mark.parametrize(("odd", "element"), [("[1]", 2), ("[1, 3]", 2), ([1, 2], 3), (None, 1)])

@@ -14,6 +14,7 @@ from splitbrain.checkers.set_full import SetFull
 from splitbrain.harness import report
 from splitbrain.harness.history import History
 from splitbrain.harness.report import explanation, formatting, run_files, run_logs
+from splitbrain.harness.report.account import build_account
 from splitbrain.harness.report.explanation import build_explanations, list_findings
 from splitbrain.harness.report.fault_spans import list_fault_spans
 from splitbrain.harness.report.outages import name_fault
@@ -45,7 +46,8 @@ def test_lost_writes_are_grouped_by_node_role_and_time(story: Story) -> None:
     assert story.explain(SetFull()) == [
         "Write that was later lost: At 4.125 s, the system acknowledged “add 1” via n2. "
         "It was found missing via n1 at 9.000 s.",
-        "The client talked to: n2 (the deposed leader). Leader at 4.125 s: n1. Hit by the nearest fault: n2.",
+        "The client talked to: n2 (the deposed leader). "
+        "Leader at 4.125 s: n1 (the system had named n1 125 ms earlier). Hit by the nearest fault: n2.",
         "In effect on n2: partition of n2 from n1 n3 (n2 was the leader, and was deposed meanwhile), "
         "from 3.000 s to 6.000 s, which began 1.12 s "
         "before the event at 4.125 s.",
@@ -65,7 +67,7 @@ def test_a_change_of_role_in_the_trace_splits_a_group(story: Story) -> None:
     steps = [{"node": node, "at": at, "role": "leader", "term": term} for node, at, term in elections]
     protocol_trace.write(story.directory, steps, began=0.0)
     run = run_files.load(story.directory)
-    (explained,) = build_explanations(run, list_findings(run), [])
+    (explained,) = build_explanations(build_account(run, []), list_findings(run))
     assert [(one.role, one.count) for one in explained.groups] == [
         ("the leader", 16),
         ("the deposed leader", 16),
@@ -231,7 +233,7 @@ def test_a_fault_at_a_system_call_ends_with_its_hold_or_the_restart(story: Story
     story.read_stale_value(5, "n2")
     _, nodes, fault, *_ = story.explain()
     assert fault.startswith("The last fault before it on n2") and f"from 4.500 s to {end} s" in fault
-    assert "Leader at 5.000 s: n1." in nodes
+    assert "Leader at 5.000 s: n1 (the system had named n1 200 ms earlier)." in nodes
 
 
 @pytest.mark.parametrize(("restarted", "title"), [([], "The last fault"), (["n2"], "In effect")])

@@ -191,26 +191,6 @@ def test_durations_have_three_digits_and_a_unit() -> None:
     assert [formatting.format_duration(seconds) for seconds in given] == said
 
 
-def test_a_fault_is_told_in_a_line_with_its_sides_and_who_led() -> None:
-    fault = {
-        "fault": "partition",
-        "target": "leader",
-        "at": 2.0,
-        "seconds": 4.0,
-        "sides": [
-            {"side": "majority", "nodes": ["n1", "n2"], "begun": 1192, "ok": 165, "first ok": 1.02},
-            {"side": "minority", "nodes": ["n3"], "begun": 21, "ok": 0},
-        ],
-        "leaders": [[0.01, "n3"], [1.3, None], [1.8, "n1"]],
-    }
-    told = results("valid", Verdict(checker="faults", valid="valid", summary="", details={"faults": [fault]}))
-    assert [formatting.summarize_fault(one) for one in formatting.get_fault_statistics(told)] == [
-        "partition leader, 4.00 s: majority (n1 n2) 165 of 1,192 ok, minority (n3) 0 of 21 ok; "
-        "n3 led, no leader after 1.30 s, n1 after 1.80 s"
-    ]
-    assert formatting.get_fault_statistics(None) == formatting.get_fault_statistics(results("valid")) == []
-
-
 def test_of_many_changes_of_the_leader_the_first_are_told_and_the_others_counted() -> None:
     changes = [(at, f"n{at}") for at in range(1, 7)]
     assert formatting.format_leaders(changes).endswith("n4 after 4.00 s, and 2 more changes")

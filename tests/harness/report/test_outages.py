@@ -171,7 +171,8 @@ def test_a_pass_states_its_outage_in_the_first_lines(application):
     sentence = "After redis was killed at 2.0 s, no request was served for 5.95 s. During the whole fault, 0"
     assert summary.startswith("promise kept") and summary.splitlines()[2].startswith(f"outage: {sentence}")
     assert sentence in page.partition('<section class="verdict')[2].partition("</section>")[0]
-    assert "recovered at once" in summary and "recovered at once" in page
+    for text in (summary, page):
+        assert "api served again at 8.060 s (60.0 ms after the fault)" in text
 
 
 @pytest.mark.parametrize(("until", "subject"), [(26, "request"), (26, "`mail`"), (9, None)])

@@ -1,7 +1,5 @@
 """The overview of a run: its leaders, its table of faults, its chart and its lines for the terminal."""
 
-import dataclasses
-import math
 import re
 
 import msgspec
@@ -11,29 +9,15 @@ from msgspec.structs import replace
 from splitbrain.harness.faults.kinds.narration import Narration
 from splitbrain.harness.records.leadership import LeadershipRecord
 from splitbrain.harness.report import overview, overview_chart, render_page, run_files
-from splitbrain.harness.report.fault_spans import FaultSpan
 from splitbrain.harness.report.formatting import build_headline
-from splitbrain.harness.report.leader_periods import find_leaders
 from splitbrain.harness.report.member_views import list_pools
 from splitbrain.harness.report.topology import Topology
-from splitbrain.harness.store.protocol_trace import ProtocolEvent
 from splitbrain.harness.terminal import indent_line
 from splitbrain.harness.verdict import Verdict
 from splitbrain.impl.simulation import steps as tracing
 from tests.support.synthetic_runs import SyntheticRun
 
-ONE = Topology({"": ("n1", "n2", "n3")})
 TWO = Topology({"dc1": ("n1", "n2"), "dc2": ("n3", "n4")})
-
-
-def lead(at, node, term):
-    return ProtocolEvent(at, node, role="leader", term=term)
-
-
-def fault(begin, end, *polls, kind="partition"):
-    return FaultSpan(
-        begin, begin, end, frozenset({"n1"}), "n1", "", False, False, polls, stopped=end, kind=kind
-    )
 
 
 def make_pass(nodes=5, **settings):
@@ -56,49 +40,6 @@ def add_operation(run, sent, ended, node, f="read", value=1):
 def lay_out(run, directory):
     shown = overview.build_overview(run_files.load(run.write(directory)), ())
     return overview_chart.lay_out_chart(shown, list_pools(shown.run.history, shown.topology))
-
-
-def test_each_datacenter_has_its_own_leader_of_a_term():
-    leaders = find_leaders([lead(0, "n1", 2), lead(0.1, "n3", 2), lead(3, "n4", 3)], [], TWO, is_traced=True)
-    assert leaders.describe_during(fault(2, 5)) == [
-        "in dc1, n1 stayed leader",
-        "in dc2, n3 was leader, n4 became leader after 1.00 s",
-    ]
-
-
-def test_a_deposed_leader_does_not_lead_again_by_appending_an_entry():
-    steps = [lead(0, "n1", 2), lead(3, "n2", 3), lead(4, "n1", 2), ProtocolEvent(5, "n1", ended=True)]
-    assert find_leaders(steps, [], ONE, is_traced=True).periods == {"": [(0, 3, "n1"), (3, math.inf, "n2")]}
-
-
-@pytest.mark.parametrize(("shift", "is_polled"), [(0, False), (8, True)])
-def test_logs_that_contradict_the_polls_are_not_used(shift, is_polled):
-    spans = [fault(2, 5, (2.01, "n1"), (3.1, "n2"))]
-    leaders = find_leaders([lead(shift, "n1", 2), lead(shift + 3.1, "n2", 3)], spans, ONE, is_traced=False)
-    assert leaders.is_polled == is_polled
-    assert leaders.describe_during(spans[0]) == ["n1 was leader, n2 became leader after 1.10 s"]
-
-
-def test_a_polled_leader_is_not_drawn_while_it_is_dead_or_between_faults():
-    spans = [fault(2, 5, (2.01, "n1"), (4, "n2"), kind="kill"), fault(8, 9, (8.01, "n2"))]
-    assert find_leaders([], spans, ONE, is_traced=False).periods == {"": [(4, 5, "n2"), (8, 9, "n2")]}
-
-
-@pytest.mark.parametrize(
-    ("polls", "words"),
-    [
-        ([(2.1, "n2"), (3, None), (4, "n2")], "n2 stayed leader"),
-        ([(3, "n2")], "n2 was named leader after 1.00 s"),
-        (
-            [(2.1, "n2"), (3, "n3"), (4, "n2")],
-            "n2 was leader, n3 became leader after 1.00 s, n2 was named leader after 2.00 s",
-        ),
-    ],
-    ids=["a poll without a leader", "a late first poll", "an old leader named again"],
-)
-def test_polls_show_an_election_only_if_a_new_node_follows_another(polls, words):
-    span = fault(2, 6, *polls)
-    assert find_leaders([], [span], ONE, is_traced=False).describe_during(span) == [words]
 
 
 def test_a_full_trace_keeps_the_early_elections(monkeypatch):
@@ -177,11 +118,6 @@ def test_an_operation_of_a_users_nemesis_is_listed(tmp_path):
     for at in (1, 2):
         run.add(at, "info", "nemesis", "bounce")
     assert "`bounce`" in overview.read_terminal_lines(run.write(tmp_path), run.results)[-1]
-
-
-def test_an_election_during_a_slow_injection_precedes_the_fault():
-    leaders = find_leaders([lead(0, "n1", 2), lead(3, "n2", 3)], [], ONE, is_traced=True)
-    assert leaders.describe_during(dataclasses.replace(fault(4, 5), requested=2)) == ["n2 stayed leader"]
 
 
 def test_no_heal_is_drawn_between_a_partition_and_its_replacement(tmp_path):

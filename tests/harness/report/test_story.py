@@ -259,7 +259,7 @@ def test_only_many_failed_requests_before_the_next_crash_are_told(quiet, count, 
         quiet.run.add(3, "invoke", process, "read", node="n2")
         quiet.run.add(ended, "info", process, "read", node="n2", error="no")
     text = render_issue(check(quiet, exit_of("n2", 6)))
-    assert (f"None of the next {count} requests to n2 succeeded" in text) == is_told
+    assert (f"n2 was not seen to serve again: none of the next {count} requests succeeded" in text) == is_told
 
 
 def test_the_issue_counts_an_applications_probes_among_its_requests(quiet):
@@ -297,7 +297,7 @@ def test_a_commit_is_told_with_the_requests_before_it():
         calls.Call("worker", "db", "DELETE jobs", 2),
         calls.Call("api", "db", "COMMIT", 3, fault="reset"),
     ]
-    span = FaultSpan(3, 3, 3, frozenset(), None, "", False, False, ())
+    span = FaultSpan(3, 3, 3, frozenset(), None, "", False)
     assert _describe_transaction(span, sent).startswith("It followed `INSERT orders` between")
 
 

@@ -1,0 +1,238 @@
+"""The account of a run: who led since when, who served during a fault, and who served again after it."""
+
+import math
+
+import pytest
+from msgspec.structs import replace
+
+from splitbrain.checkers.faults import FaultEffectiveness
+from splitbrain.harness import report
+from splitbrain.harness.history import History
+from splitbrain.harness.report import issue, overview, run_files, story
+from splitbrain.harness.report.account import build_account
+from splitbrain.harness.report.fault_spans import list_fault_spans
+from splitbrain.harness.report.findings import Finding
+from splitbrain.harness.report.key_log_lines import LINES_MAX, choose_key_lines
+from splitbrain.harness.report.leader_sentences import describe_leaders_during
+from splitbrain.harness.report.leaders import Leaders
+from splitbrain.harness.report.logs import LEVELS, Log
+from splitbrain.harness.store.protocol_trace import ProtocolEvent
+from tests.harness.report.stories import Story
+
+NODES = ("n1", "n2", "n3")
+ONE, TWO = {"": NODES}, {"dc1": ("n1", "n2"), "dc2": ("n3", "n4")}
+
+
+@pytest.fixture
+def run(synthetic, tmp_path):
+    return Story(synthetic(10, 3, members=False), tmp_path)
+
+
+def lead(at, node, term):
+    return ProtocolEvent(at, node, role="leader", term=term)
+
+
+def cut(some, others):
+    return [link for a in some for b in others for link in ([a, b], [b, a])]
+
+
+def isolate(run, node, begin, end, *polls, **value):
+    links = cut([node], [one for one in NODES if one != node])
+    run.inject("partition", begin, end, {"leaders": [*map(list, polls)]}, cut=links, **value)
+
+
+def follow(run, steps=(), datacenters=ONE, is_traced=True):
+    """Return the leaders, and for each fault its sentence and its clauses on the leaders."""
+    history = History(run.run.ops())
+    leaders = Leaders(history, datacenters, steps, is_traced=is_traced)
+    spans = list_fault_spans(history, NODES, leaders=leaders)
+    return leaders, [(span.sentence, *describe_leaders_during(leaders, span)) for span in spans]
+
+
+def send(run, fails):
+    """Send ten requests a second to each node for 10 s."""
+    for tenth in range(100):
+        for node in NODES:
+            at, process = tenth / 10 + 0.05, len(run.run.events)
+            run.run.add(at, "invoke", process, "read", node=node)
+            failure = {"error": "refused"} if fails(node, at) else {}
+            run.run.add(at + 0.01, "fail" if failure else "ok", process, "read", node=node, **failure)
+
+
+def list_rows(run):
+    run.explain(FaultEffectiveness(servers=NODES, nodes=NODES))
+    return build_account(run_files.load(run.directory), ()).faults
+
+
+def test_each_datacenter_has_its_own_leader_of_a_term(run):
+    isolate(run, "n1", 2, 5)
+    _, [(_, *clauses)] = follow(run, [lead(0, "n1", 2), lead(0.1, "n3", 2), lead(3, "n4", 3)], TWO)
+    assert clauses == ["in dc1, n1 stayed leader", "in dc2, n3 was leader, n4 became leader after 1.00 s"]
+
+
+def test_a_deposed_leader_does_not_lead_again_by_appending_an_entry(run):
+    steps = [lead(0, "n1", 2), lead(3, "n2", 3), lead(4, "n1", 2), ProtocolEvent(5, "n1", ended=True)]
+    assert follow(run, steps)[0].periods == {"": [(0, 3, "n1"), (3, math.inf, "n2")]}
+
+
+@pytest.mark.parametrize(("is_restarted", "leader"), [(False, "n2"), (True, "n1")])
+def test_an_old_term_leads_only_after_a_restart(run, is_restarted, leader):
+    steps = [lead(1, "n2", 3), *[ProtocolEvent(2, "n1", ended=True)] * is_restarted, lead(3, "n1", 2)]
+    assert follow(run, steps)[0].find_leader("n3", 4) == leader
+
+
+@pytest.mark.parametrize(("shift", "is_polled"), [(0, False), (8, True)])
+def test_logs_that_contradict_the_polls_are_not_used(run, shift, is_polled):
+    isolate(run, "n1", 2, 5, (2.01, "n1"), (3.1, "n2"))
+    leaders, [(_, words)] = follow(run, [lead(shift, "n1", 2), lead(shift + 3.1, "n2", 3)], is_traced=False)
+    assert (leaders.is_polled, words) == (is_polled, "n1 was leader, n2 became leader after 1.10 s")
+
+
+def test_a_polled_leader_does_not_lead_while_it_is_dead_or_between_faults(run):
+    run.inject("kill", 2, 5, {"leaders": [[2.01, "n1"], [4, "n2"]]}, nodes=["n1"])
+    isolate(run, "n1", 8, 9, (8.01, "n2"))
+    assert follow(run)[0].periods == {"": [(2, 2, "n1"), (4, 5, "n2"), (8, 9, "n2")]}
+
+
+@pytest.mark.parametrize(
+    ("polls", "words"),
+    [
+        ([(2.1, "n2"), (3, None), (4, "n2")], "n2 stayed leader"),
+        ([(3, "n2")], "n2 was named leader after 1.00 s"),
+        (
+            [(2.1, "n2"), (3, "n3"), (4, "n2")],
+            "n2 was leader, n3 became leader after 1.00 s, n2 was named leader after 2.00 s",
+        ),
+    ],
+    ids=["a poll without a leader", "a late first poll", "an old leader named again"],
+)
+def test_polls_show_an_election_only_if_a_new_node_follows_another(run, polls, words):
+    isolate(run, "n1", 2, 6, *polls)
+    assert follow(run)[1][0][1] == words
+
+
+def test_an_election_during_a_slow_injection_precedes_the_fault(run):
+    run.run.add(2, "info", "nemesis", "start-partition")
+    run.run.add(4, "info", "nemesis", "start-partition", value={"cut": cut(["n1"], ["n2", "n3"])})
+    run.act(5, "stop-partition", {"cut": []})
+    [(sentence, words)] = follow(run, [lead(0, "n1", 2), lead(3, "n2", 3)])[1]
+    assert sentence.startswith("n1 was cut off") and words == "n2 stayed leader"
+
+
+def test_a_leader_is_unknown_after_the_system_has_named_none(run):
+    isolate(run, "n1", 1, 9, (1.0, "n1"), (4.0, None), (6.0, "n2"), (8.0, None), target="leader")
+    leaders, _ = follow(run)
+    assert [leaders.find_leader("n1", at) for at in (3, 5, 7)] == ["n1", None, "n2"]
+    assert leaders.find_role("n1", 8.5) == "the deposed leader"
+
+
+@pytest.mark.parametrize("steps", [(), (lead(0, "n2", 2), ProtocolEvent(2, "n2", ended=True))])
+def test_a_dead_node_is_not_called_the_leader(run, steps):
+    run.inject("kill", 2, 5, {"leaders": [[2.01, "n2"], [3.01, "n2"]]}, nodes=["n2"], target="leader")
+    isolate(run, "n2", 3, 6, target="leader")
+    (kill, *_), (partition, *_) = follow(run, steps)[1]
+    assert kill.startswith("n2, the leader, was killed") and partition.startswith("n2 was cut off")
+
+
+def test_a_deposed_node_is_not_called_the_leader(run):
+    isolate(run, "n1", 3, 6, target="leader")
+    assert follow(run, [lead(0, "n1", 2), lead(2, "n2", 3)])[1][0][0].startswith("n1 was cut off")
+
+
+def test_the_answers_to_a_scripted_test_name_the_leader_and_its_calls_are_listed(run):
+    run.run.test = replace(run.run.test, nemesis="script")
+    isolate(run, "n1", 1, 6, (1.01, "n1"))
+    run.act(3, "script-call", {"node": "n2", "call": "write('x', 7)", "type": "ok", "result": "None"})
+    run.read_stale_value(5, "n1")
+    run.act(7, "script-end", {"failure": None, "leaders": [[0.5, "n1"], [2.5, "n2"]]})
+    run.explain()
+    stored = run_files.load(run.directory)
+    text = issue.render_issue(story.analyze(stored))
+    assert "Leader at 5.000 s: n2 (the system had named n2 2.50 s earlier)" in text
+    assert "| 2.500 s |  | leader() | n2 |" in text and "| n2 | write('x', 7) | ok: None |" in text
+    assert overview.count_operations(run.directory, stored.results) == stored.results.operations + 1
+
+
+def test_each_node_of_a_proof_is_quoted_with_what_is_new_to_it(run):
+    isolate(run, "n2", 1, 6)
+    run.read_stale_value(5, "n2")
+    run.explain()
+    lines = {
+        "n1": {0.5: "tick", 1.1: "tick", 2.0: "won the election"},
+        "n2": {0.1: "won the election"} | {1 + n / 100: f"failed {'x' * n}" for n in range(1, 40)},
+        "n3": {2.0: "tick"},
+    }
+    level = {"n2": LEVELS.index("error")}
+    logs = [
+        Log(node, "", 0, [*own.values()], [level.get(node, 0)] * len(own), [*own], 0, 0)
+        for node, own in lines.items()
+    ]
+    chosen = choose_key_lines(logs, story.read_story(run.directory))
+    assert len(chosen) == LINES_MAX
+    assert [one for one in chosen if one.node != "n2"] == [(2.0, "n1", "won the election")]
+
+
+def test_the_outage_has_the_numbers_of_the_table(run):
+    isolate(run, "n1", 2, 6)
+    send(run, lambda node, at: 2 < at < (6 if node == "n1" else 3.4))
+    [row] = list_rows(run)
+    assert [(side.service.successes, side.service.attempts) for side in row.sides] == [(52, 80), (0, 40)]
+    page = report.write(run.directory).read_text()
+    assert "no request via n2 and n3 succeeded for 1.46 s. During the whole fault, 52 of 80 of" in page
+    assert "<td>52 of 80</td><td>after 1.46 s</td>" in page
+
+
+@pytest.mark.parametrize(
+    ("until", "is_followed", "words"),
+    [
+        (5.3, False, "n1 served again at 5.360 s (1.36 s after the fault)"),
+        (5.3, True, "n1 served again at 5.360 s (1.36 s after the fault, once another had begun)"),
+        (99, False, "n1 was not seen to serve again: none of the next 60 requests succeeded"),
+    ],
+)
+def test_a_recovery_is_that_of_the_nodes_that_stopped_serving(run, until, is_followed, words):
+    isolate(run, "n1", 2, 4)
+    if is_followed:
+        run.inject("pause", 4.1, 5, nodes=["n3"])
+    send(run, lambda node, at: node == "n1" and 2 < at < until)
+    assert list_rows(run)[0].recovery == words
+
+
+def test_nodes_that_went_on_serving_are_not_said_to_recover(run):
+    isolate(run, "n1", 2, 4)
+    send(run, lambda node, at: False)
+    assert list_rows(run)[0].recovery == ""
+
+
+@pytest.mark.parametrize(("silent", "note"), [("n3", "n1 and n2 served, but n3 did not"), ("", "")])
+def test_a_partial_partition_names_the_nodes_that_did_not_serve(run, silent, note):
+    run.inject("partition", 2, 4, cut=cut(["n1"], ["n3"]))
+    send(run, lambda node, at: node == silent and 2 < at < 4)
+    [side] = list_rows(run)[0].sides
+    assert (side.name, side.note) == ("all nodes", note)
+
+
+def test_a_cut_between_datacenters_keeps_its_name_while_a_node_is_dead(run):
+    run.inject("kill", 1, 5, nodes=["n4"])
+    run.inject("partition", 2, 4, cut=cut(*TWO.values()))
+    checker = FaultEffectiveness(servers=TWO["dc1"], nodes=(*NODES, "n4"), datacenters=TWO)
+    sides = checker.check(History(run.run.ops())).details["faults"][1]["sides"]
+    assert {side["side"]: tuple(side["nodes"]) for side in sides} == TWO
+
+
+def test_a_history_that_was_deleted_is_not_said_to_have_been_empty(run):
+    isolate(run, "n1", 2, 4)
+    send(run, lambda node, at: node == "n1" and 2 < at < 4)
+    list_rows(run)
+    (run.directory / "history.jsonl").unlink()
+    page = report.write(run.directory).read_text()
+    assert "the history was not kept" in page and "nothing was recorded" not in page
+    assert "<td>40 of 40</td>" in page
+
+
+@pytest.mark.parametrize(
+    "first",
+    ["T2 read t2 = [2 4 ... 12] (12)", "It read “a. b” at 1.5 s", "It read [a. b]", "1 2 ... 9 are lost"],
+)
+def test_the_gist_of_a_proof_is_a_whole_sentence(first):
+    assert Finding("", 0, (), "", reason=f"{first}. So T1 [x] is (much) earlier.").gist == first
