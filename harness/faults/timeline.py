@@ -164,7 +164,7 @@ class Fault:
     def victim(self) -> str | None:
         """The single node that the fault hit or cut off from the others, if there is one."""
         links = self.record.cut or self.record.links or ()
-        victims = self.record.hit_nodes or (links and [*set(links[0]).intersection(*links)])
+        victims = self.record.hit_nodes or [*set(links[0] if links else ()).intersection(*links)]
         return victims[0] if len(victims) == 1 else None
 
 

@@ -92,7 +92,7 @@ class FaultService:
             )
         if missing := [node for node in stopped if node not in returns]:
             later = self._requests.between(end_ns).on_nodes(missing)
-            count = np.count_nonzero(later.ended_ns < min(next_start * 1e9, NEVER_NS))
+            count = int((later.ended_ns < min(next_start * 1e9, NEVER_NS)).sum())
             proof = f": none of the next {count:,} requests succeeded" * (count >= _REQUESTS_MIN)
             clauses.append(
                 f"{join_nodes(missing)} {'were' if missing[1:] else 'was'} not seen to serve again{proof}"

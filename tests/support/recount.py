@@ -1,0 +1,298 @@
+"""Derives the counts, times and leaders of a report again from the run's files, and compares the page.
+
+It imports nothing of splitbrain, so that it shares no mistake with the report. Times are in nanoseconds.
+"""
+
+import json
+import math
+import re
+from collections import Counter
+from html import unescape
+from itertools import groupby
+from typing import NamedTuple
+
+DURATION = r"[\d.]+ [mµn]?s\b"
+_UNITS = {"s": 1e9, "ms": 1e6, "µs": 1e3, "ns": 1}
+_DECLINES = ("mismatch", "conflict")
+
+
+class Request(NamedTuple):
+    node: str
+    sent: int
+    ended: float = math.inf
+    outcome: str = "info"
+    code: str = ""
+
+    def is_answered_by(self, time):
+        return self.ended <= time and (self.outcome == "ok" or self.code in _DECLINES)
+
+
+class Fault(NamedTuple):
+    kind: str
+    requested: int
+    begin: int
+    end: int
+    value: dict
+
+    @property
+    def killed(self):
+        return self.value["nodes"] if self.kind in ("kill", "terminate") else []
+
+
+def read_lines(path):
+    return [json.loads(line) for line in path.read_text().splitlines()]
+
+
+def list_requests(events):
+    requests, waiting = [], {}
+    for event in (one for one in events if one["process"] != "nemesis"):
+        if event["type"] == "invoke":
+            waiting[event["process"]] = Request(event["node"], event["time"])
+        else:
+            ending = {"ended": event["time"], "outcome": event["type"], "code": event.get("code", "")}
+            requests.append(waiting.pop(event["process"])._replace(**ending))
+    return [*requests, *waiting.values()]
+
+
+def list_faults(events):
+    """A fault lasts from the completion of its start to the next start or stop with its name."""
+    faults, requested, active = [], {}, {}
+    for event in (one for one in events if one["process"] == "nemesis"):
+        verb, _, kind = event["f"].partition("-")
+        name, time = event.get("fault_id"), event["time"]
+        if verb not in ("start", "stop"):
+            continue
+        if (event["f"], name) not in requested:
+            requested[event["f"], name] = time
+            ended = [key for key in active if key[0] == kind and name in (None, key[1])]
+            faults += [active.pop(key)._replace(end=time) for key in ended]
+            continue
+        since = requested.pop((event["f"], name))
+        if verb == "start":
+            active[kind, name] = Fault(kind, since, time, events[-1]["time"], event["value"])
+    return sorted([*faults, *active.values()], key=lambda fault: fault.begin)
+
+
+def list_polls(events):
+    values = (one.get("value") for one in events if one["f"].startswith("stop-"))
+    polls = (poll for value in values if isinstance(value, dict) for poll in value.get("leaders", ()))
+    return sorted(((round(at * 1e9), node) for at, node in polls), key=lambda poll: poll[0])
+
+
+def list_elections(trace):
+    """Return when each term's leader was elected, when it gave up, and its name."""
+    elections = {}
+    for step in trace:
+        at = round(step["at"] * 1e9)
+        if step.get("role") == "leader":
+            elections.setdefault(step["term"], [at, math.inf, step["node"]])
+        elif step.get("role") or step.get("ended"):
+            for one in (one for one in elections.values() if one[2] == step["node"]):
+                one[1] = min(one[1], at)
+    return [*elections.values()]
+
+
+def is_shown_as(text, nanoseconds):
+    """Return whether a time, such as "1.30 s", is right in all its digits. Some are rounded to 1 ms first."""
+    number, unit = text.split()
+    precision = _UNITS[unit] / 10 ** len(number.partition(".")[2]) / 2
+    return abs(float(number) * _UNITS[unit] - nanoseconds) <= precision + 500_001
+
+
+def to_text(html):
+    return " ".join(unescape(re.sub(r"(?s)<(script|style).*?</\1>|<[^>]*>", " ", html)).split())
+
+
+def read_table(page):
+    """Return the texts of the cells in each fault's rows."""
+    tables = "".join(re.findall(r'(?s)<table class="faults.*?</table>', page))
+    return [
+        [to_text(cell) for cell in re.findall(r"(?s)<t[dh]\b[^>]*>(.*?)</t[dh]>", body)]
+        for body in re.findall(r"(?s)<tbody.*?</tbody>", tables)
+    ]
+
+
+def to_numbers(found):
+    return [int(one.replace(",", "")) for one in found]
+
+
+class Recount:
+    """One run's report beside its history. `checked` counts the statements that were compared."""
+
+    def __init__(self, directory):
+        events = read_lines(directory / "history.jsonl")
+        self.requests, self.faults, self.polls = (
+            list_requests(events),
+            list_faults(events),
+            list_polls(events),
+        )
+        self.nodes = sorted({one.node for one in self.requests})
+        trace = directory / "protocol.jsonl"
+        self.elections = list_elections(read_lines(trace)) if trace.exists() else None
+        self.has_logs = any(directory.glob("nodes/*/log"))
+        self.page = (directory / "report.html").read_text()
+        self.checked = Counter()
+
+    def compare(self):
+        rows, text = read_table(self.page), to_text(self.page)
+        assert len(rows) == len(self.faults) > 0
+        for fault, cells in zip(self.faults, rows, strict=True):
+            self._expect("time", is_shown_as(cells[1], fault.begin), cells)
+            for length in re.findall(rf"({DURATION}) later|(?:for|at least) ({DURATION})", cells[2])[:1]:
+                self._expect("time", is_shown_as("".join(length), fault.end - fault.begin), cells)
+            if "(no effect)" not in cells[2]:
+                self._compare_sides(fault, cells)
+                self._compare_returns(fault, cells[3:])
+            self._compare_leaders(fault, cells[2], cells[3])
+        self._compare_totals(text)
+        self._compare_outage(text)
+        return self.checked
+
+    def _expect(self, kind, holds, statement):
+        assert holds, f"the history contradicts a {kind} in {statement}"
+        self.checked[kind] += 1
+
+    def _select(self, fault, nodes):
+        return [one for one in self.requests if fault.begin <= one.sent < fault.end and one.node in nodes]
+
+    def _list_successes(self, fault, nodes):
+        return [
+            one.ended for one in self._select(fault, nodes) if one.outcome == "ok" and one.ended <= fault.end
+        ]
+
+    def _name_nodes(self, text):
+        return self.nodes if text.startswith("all nodes") else re.findall(r"\bn\d+", text)
+
+    def _compare_sides(self, fault, cells):
+        covered = []
+        for place, cell in enumerate(cells):
+            if not (counts := re.fullmatch(r"([\d,]+) of ([\d,]+)|none sent", cell)):
+                continue
+            name, _, note = cells[place - 1].partition(": ")
+            covered += (nodes := self._name_nodes(name.partition(" with ")[0]))
+            successes = self._list_successes(fault, nodes)
+            expected = [len(successes), len(self._select(fault, nodes))]
+            self._expect("count", to_numbers(counts.groups("0")) == expected, cells)
+            first = cells[place + 1].removeprefix("after ")
+            self._expect(
+                "time", is_shown_as(first, min(successes) - fault.begin) if successes else not first, cells
+            )
+            if note:
+                served = {one.node for one in self._select(fault, nodes) if one.is_answered_by(fault.end)}
+                yes, no = (set(self._name_nodes(part)) for part in note.split(", but "))
+                self._expect("server", yes == served and no and not no & served, cells)
+        assert sorted(covered) == self.nodes, cells
+
+    def _compare_returns(self, fault, cells):
+        text, told = " | ".join(cells), set()
+        returns = {
+            node: min(
+                (
+                    one.ended
+                    for one in self.requests
+                    if (one.node, one.outcome) == (node, "ok") and one.ended >= fault.end
+                ),
+                default=None,
+            )
+            for node in self.nodes
+        }
+        pattern = (
+            rf"([^|;]*) served again (?:at|between ({DURATION}) and) ({DURATION}) \((?:up to )?({DURATION})"
+        )
+        for names, first, last, delay in re.findall(pattern, text):
+            told.update(nodes := self._name_nodes(names))
+            times = [returns[node] for node in nodes]
+            shown = {(first or last): min(times), last: max(times), delay: max(times) - fault.end}
+            self._expect("recovery", all(is_shown_as(*pair) for pair in shown.items()), cells)
+        for names in re.findall(r"([^|;]*) not seen to serve again", text):
+            told.update(nodes := self._name_nodes(names))
+            self._expect("recovery", all(returns[node] is None for node in nodes), cells)
+        late = (one for one in self._select(fault, told) if 2 * one.ended > fault.begin + fault.end)
+        assert not any(one.is_answered_by(fault.end) for one in late), f"they had not stopped: {cells}"
+        assert told >= set(fault.killed), cells
+
+    def _is_dead(self, node, time):
+        return any(node in fault.killed and fault.begin < time < fault.end for fault in self.faults)
+
+    def _compare_leaders(self, fault, sentence, clauses):
+        named = re.findall(r"(n\d+)(?:, | \()the leader", sentence)
+        before = re.findall(r"(n\d+) (?:was|stayed) leader", clauses)
+        later = re.findall(rf"(n\d+) (?:became|was named) leader after ({DURATION})", clauses)
+        for node in {*named, *before}:
+            self._expect(
+                "leader", [node] == before and not self._is_dead(node, fault.begin), (sentence, clauses)
+            )
+        if self.elections is not None:
+            earlier = [one for one in self.elections if one[0] <= fault.begin][-1:]
+            since = fault.requested if earlier and earlier[0][2] in fault.killed else fault.begin
+            self._expect("leader", before == [node for _, end, node in earlier if end >= since], clauses)
+            changes = [(at, node) for at, _, node in self.elections if fault.begin < at < fault.end][:3]
+            assert len(later) == len(changes), clauses
+        elif self.has_logs:  # the history has only polls, which follow an election
+            for node, delay in later:
+                assert not self._is_dead(
+                    node, fault.begin + float(delay.split()[0]) * _UNITS[delay.split()[1]] + 1e7
+                )
+            return
+        else:
+            changes = self._compare_polls(fault, before, later, clauses)
+        for (node, delay), (at, expected) in zip(later, changes, strict=True):
+            self._expect("leader", node == expected and is_shown_as(delay, at - fault.begin), clauses)
+
+    def _compare_polls(self, fault, before, later, clauses):
+        """Compare the leader at the fault's start, and return the polls that show a change during it."""
+        aimed = [
+            (one.begin, victim)
+            for one in self.faults
+            if one.value.get("target") in ("leader", "next-leader", "succession", "successor")
+            if "note" not in one.value and (victim := _find_victim(one))
+        ]
+        sightings = sorted([*aimed, *self.polls], key=lambda one: one[0])
+        earlier = [node for at, node in sightings if at <= fault.begin][-1:]
+        prompt = [node for at, node in sightings if fault.begin <= at <= fault.begin + 1e8][:1]
+        self._expect("leader", set(before) <= {*earlier, *prompt}, clauses)
+        alive = [
+            (at, node)
+            for at, node in sightings
+            if fault.begin < at < fault.end and node and not self._is_dead(node, at)
+        ]
+        distinct = [
+            next(same) for _, same in groupby([*((0, one) for one in before), *alive], lambda one: one[1])
+        ]
+        changes = distinct[len(before) :][:3]
+        assert len(later) == len(changes), clauses
+        return changes
+
+    def _compare_totals(self, text):
+        outcomes = Counter(one.outcome for one in self.requests)
+        total, rest = re.search(r"([\d,]+) operations in [\d.]+ s: (.*?)\.", text).groups()
+        expected = [len(self.requests), *filter(None, (outcomes[one] for one in ("ok", "fail", "info")))]
+        self._expect("count", to_numbers([total, *re.findall(r"\d[\d,]*", rest)]) == expected, rest)
+        for count in re.findall(r"(\d+) faults? in all", text):
+            self._expect("count", int(count) == len(self.faults), "the number of faults")
+        for count in re.findall(r"During (\d+) faults?, the rest served", text):
+            self._expect("count", int(count) <= len(self.faults), "the faults with service")
+
+    def _compare_outage(self, text):
+        pattern = (
+            rf"at ([\d.]+ s),[^.]* no request(?: via ([^.]*?))? (succeeded|was served) for ({DURATION})\. "
+            r"During the whole fault, ([\d,]+) of ([\d,]+)"
+        )
+        for at, via, verb, length, *counts in re.findall(pattern, text):
+            nodes, fits = self._name_nodes(via or "all nodes"), False
+            for fault in (one for one in self.faults if is_shown_as(at, one.begin)):
+                requests, successes = self._select(fault, nodes), self._list_successes(fault, nodes)
+                answers = [*(one.ended for one in requests if one.is_answered_by(fault.end)), fault.end]
+                unanswered = [one.sent for one in requests if not one.is_answered_by(fault.end)]
+                gaps = [min(end for end in answers if end >= sent) - sent for sent in unanswered]
+                outage = (
+                    min(successes, default=0) - fault.begin if verb == "succeeded" else max(gaps, default=0)
+                )
+                fits |= to_numbers(counts) == [len(successes), len(requests)] and is_shown_as(length, outage)
+            self._expect("outage", fits, (at, via, length, counts))
+
+
+def _find_victim(fault):
+    links = fault.value.get("cut") or []
+    nodes = fault.value.get("nodes") or set(links[0] if links else ()).intersection(*links)
+    return next(iter(nodes)) if len(nodes) == 1 else None
