@@ -7,8 +7,9 @@ Rules
 3. An application's operation has ended when the checks show its effect.
 4. The rate is only ever lowered, so a fast system gets the workload's full rate.
 5. A low rate raises the default time limit, because a few operations seldom meet a fault.
-6. While a store's single client gets faster, its step is repeated for longer, and after that no client's
-   first operation counts. So connecting and warming up are no limit, and a warm store needs no extra time.
+6. While a store's single client gets faster, its step is repeated, and after that no client's first
+   operation counts. So connecting and warming up are no limit. That step has enough operations to show a
+   gradual trend, such as that of a JVM.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 import math
+import statistics
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from dataclasses import replace
@@ -42,8 +44,12 @@ UTILIZATION = 0.4
 _EXTENDED_SECONDS_MAX = 60.0
 _CLIENTS = (1, 3, 9)
 _STEP_SECONDS = 0.3
-_WARM_UP_SECONDS = (0.6, 1.2, 2.4)
+_TREND_OPERATIONS, _TREND_SECONDS = 30, 2.4
+"""A store's single client goes on until it has sent so many operations, or for so long."""
+_WARM_UP_SECONDS = 40.0
 _JITTER_SECONDS, _JITTER_FACTOR = 0.02, 1.1
+_TREND_DEVIATIONS = 1.5
+"""A speed-up is a trend if it exceeds so many standard errors. A false one only costs another step."""
 _OPERATIONS_MAX = 50
 """How many operations each client sends in one step."""
 _SUBMISSIONS_MAX = 4
@@ -71,7 +77,10 @@ class _Burst(NamedTuple):
     def has_sped_up(self) -> bool:
         half = len(self.latencies) // 2
         early, late = sum(self.latencies[:half]), sum(self.latencies[::-1][:half])
-        return early > max(_JITTER_FACTOR * late, late + _JITTER_SECONDS)
+        if early <= late + _JITTER_SECONDS:
+            return False
+        trend = statistics.correlation(range(count := len(self.latencies)), self.latencies)
+        return early > _JITTER_FACTOR * late or trend < -_TREND_DEVIATIONS / math.sqrt(count)
 
     def to_record(self, finished: int, time: float, *, has_backlog: bool = False) -> CapacityRecord:
         return CapacityRecord(
@@ -158,12 +167,14 @@ async def _measure_store(
 ) -> CapacityRecord | None:
     open_sender = partial(_open_store_client, test, cluster, writes)
     found, cold_latency = None, earlier.cold_latency if earlier else 0.0
-    for seconds in (_STEP_SECONDS, *_WARM_UP_SECONDS):
-        if burst := await _send_burst(open_sender, count, _OPERATIONS_MAX, seconds, cold_latency > 0):
+    loop, least = asyncio.get_running_loop(), _TREND_OPERATIONS if count == 1 else 0
+    deadline = loop.time() + _WARM_UP_SECONDS
+    while loop.time() < deadline:
+        if burst := await _send_burst(open_sender, count, _OPERATIONS_MAX, least, cold_latency > 0):
             found = burst.to_record(len(burst.latencies), burst.ended)
         if count > 1 or not (burst and found and burst.has_sped_up()):
             break
-        cold_latency = max(cold_latency, found.latency)
+        cold_latency = max(cold_latency, found.latency, _round(statistics.fmean(burst.latencies[:2])))
     return found and structs.replace(found, cold_latency=cold_latency)
 
 
@@ -201,9 +212,12 @@ async def _measure_application(
 
 
 async def _send_burst(
-    open_sender: _OpenSender, count: int, limit: int, seconds: float = _STEP_SECONDS, is_cold: bool = False
+    open_sender: _OpenSender, count: int, limit: int, least: int = 0, is_cold: bool = False
 ) -> _Burst | None:
-    """Let `count` clients send up to `limit` operations each. Return None if they hang, or all fail."""
+    """Let `count` clients send up to `limit` operations each. Return None if they hang, or all fail.
+
+    A client that has sent fewer than `least` gets more time.
+    """
     loop = asyncio.get_running_loop()
     spans: list[tuple[float, float]] = []
     latencies: list[float] = []
@@ -216,6 +230,7 @@ async def _send_burst(
                         await send()
                 began = loop.time()
                 for sent in range(limit):
+                    seconds = _TREND_SECONDS if sent < least else _STEP_SECONDS
                     # A single client sends two, because the first may have to connect.
                     if (now := loop.time()) - began > seconds and sent + count > 2:
                         break

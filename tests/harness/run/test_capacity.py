@@ -2,6 +2,7 @@
 
 import asyncio
 import math
+import random
 from dataclasses import dataclass, field, replace
 
 import pytest
@@ -102,6 +103,32 @@ def test_connecting_is_not_taken_for_a_limit(measure, store, seconds):
 def test_warming_up_is_not_taken_for_a_limit(measure, latency, workers):
     found = measure(Store(latency, workers, cold_factor=10))
     assert found.rate == pytest.approx(min(9, workers) / latency, rel=0.15)
+
+
+@pytest.mark.parametrize("noise", [0, 0.1])
+@pytest.mark.parametrize("shape", ["linear", "geometric"])
+@pytest.mark.parametrize(("latency", "workers"), [(0.002, 1), (0.005, 2), (0.01, 1), (0.02, 100)])
+def test_a_gradual_warm_up_is_not_taken_for_a_limit(measure, latency, workers, shape, noise):
+    draws = random.Random(1)
+
+    class Warming(Client):
+        async def write(self, key, value):
+            left = max(0, 1 - self.store.writes / 100)
+            factor = 1 + 9 * left if shape == "linear" else 10**left
+            self.store.latency = latency * factor * draws.uniform(1 - noise, 1 + noise)
+            await super().write(key, value)
+
+    found = measure(Store(latency, workers), client=Warming)
+    assert found.rate == pytest.approx(min(9, workers) / latency, rel=0.15)
+
+
+def test_a_store_that_never_stops_getting_faster_is_measured_in_a_bounded_time(measure):
+    class Endless(Client):
+        async def write(self, key, value):
+            self.store.latency *= 0.98
+            await super().write(key, value)
+
+    assert measure(store := Store(1, 1), client=Endless).rate < 10 and store.writes < 100
 
 
 @pytest.mark.parametrize("store", STEADY, ids=lambda one: f"{one.latency}s-{one.workers}")
