@@ -169,7 +169,8 @@ class Transactions:
         Raises TimeoutExpired at the time limit. The limit is extended by the time for which the subprocess
         may interpret kernels, and again if it reports that it is compiling them.
         """
-        left, compiles = self.time_limit + max(0.0, dispatch.get_interpreter_budget()), False
+        budget = dispatch.get_interpreter_budget() + dispatch.UNCACHED_SECONDS * (self.command is None)
+        left, compiles = self.time_limit + max(0.0, budget), False
         try:
             while True:
                 patience = min(left, POLL_SECONDS)

@@ -322,8 +322,7 @@ def splitbrain_promise(request: pytest.FixtureRequest) -> PromiseTestRun | Plann
     if request.node is request.session.items[0]:
         _start_background_run(config, request.session.items)
     background = config.stash.get(_BACKGROUND, None) if request.node is request.session.items[-1] else None
-    soon = _list_selected_workloads(read_options(config.option))
-    return PromiseTestRun(config, record, test, request.node.user_properties, soon, background)
+    return PromiseTestRun(config, record, test, request.node.user_properties, background)
 
 
 def _start_background_run(config: pytest.Config, items: Sequence[pytest.Item]) -> None:

@@ -16,7 +16,6 @@ from statistics import median
 from typing import NamedTuple
 
 from benchmarks.targets.comparison import CHECKOUT, Comparison, Setup, export_commit, run_command, run_python
-from splitbrain.harness.kernels.location import get_cache_root
 
 FORMATS = {
     "operations.jsonl": "JSON lines of operations",
@@ -28,6 +27,8 @@ _RELEASE = "2eba0c2"
 """The first release that reads all of these formats."""
 _OPERATIONS = 1_000_000
 _CHECK = "from splitbrain.harness.cli import main; raise SystemExit(main())"
+_COMPILE = {"SPLITBRAIN_INTERPRETER_SECONDS": "-inf"}
+"""The environment of a check that fills the cache before it ends."""
 _MEASURE = """
 import resource, subprocess, sys, time
 began = time.perf_counter()
@@ -63,9 +64,8 @@ def compare_with_porcupine(setup: Setup) -> Iterator[Comparison]:
 def compare_transactions(setup: Setup) -> Iterator[Comparison]:
     directory = _generate(setup, "transactions", _OPERATIONS // 10)
     trees = CHECKOUT, export_commit(_RELEASE, setup.scratch)
-    get_cache_root().mkdir(parents=True, exist_ok=True)  # a machine's first check would not compile
     for tree in trees:
-        _check(tree, directory / "events.jsonl", "--model=list-append")  # compiles
+        _check(tree, directory / "events.jsonl", "--model=list-append", **_COMPILE)
     for name, title in FORMATS.items():
         checks = [partial(_check, tree, directory / name, "--model=list-append") for tree in trees]
         ours, theirs = _alternate(setup, *checks)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 import textwrap
 from collections.abc import Mapping
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 COMMAND_GROUPS = {
     "set up": ("init", "doctor", "hosts", "completion"),
@@ -29,6 +29,8 @@ Then describe your own program (docs/tutorials/own-program.md), and run:
 class Introduction(NamedTuple):
     """The beginning of a subcommand's help."""
 
+    summary: str
+    """Its line in the list of commands."""
     example: str
     """The arguments of a typical call."""
     usual_options: str = ""
@@ -36,36 +38,59 @@ class Introduction(NamedTuple):
 
 
 INTRODUCTIONS = {
-    "init": Introduction("command example"),
-    "doctor": Introduction(""),
-    "hosts": Introduction("inventory.ini:db"),
-    "completion": Introduction("bash"),
+    "init": Introduction(
+        "write a system file for your Compose project, or a working example", "command example"
+    ),
+    "doctor": Introduction("list the worlds, faults and systems that this machine supports", ""),
+    "hosts": Introduction("list the machines that a value of --hosts selects", "inventory.ini:db"),
+    "completion": Introduction("print a shell's completion script", "bash"),
     "test": Introduction(
+        "run workloads against a system under faults, and check the results",
         "--system=store.toml --nemesis=partition --time-limit=30",
         "--system --workload --nemesis --nodes --time-limit --rate --setting --seed --again --trust",
     ),
     "hunt": Introduction(
+        "search for bugs with short trials that have random workloads, faults and settings",
         "--system=store.toml --budget=10min",
         "--system --budget --workload --nemesis --setting --agent --jobs --resume --store --json",
     ),
     "sweep": Introduction(
+        "run many seeds in the simulator, and save every failure",
         "--seeds=0:50 --workload=register",
         "--seeds --budget --system --workload --nemesis --nodes --fail-fast --failures --jobs",
     ),
-    "night": Introduction("night.toml --budget=8h", "--budget --list --resume --jobs --store --json"),
-    "survey": Introduction("--short etcd"),
-    "bugs": Introduction("proconsul"),
-    "check": Introduction("--model=cas-register history.edn", "--model --initial --trust --json"),
-    "shrink": Introduction("store/latest --trust --out=small.json", "--out --trust --runs"),
-    "replay": Introduction("small.json --trust", "--trust --budget --agent --setting --world --bisect"),
-    "keep": Introduction(
-        'store/latest --trust --reason="See our ticket 412."', "--reason --trust --name --into --key --budget"
+    "night": Introduction(
+        "do the runs and hunts of a night file within a time budget, as in CI",
+        "night.toml --budget=8h",
+        "--budget --list --resume --jobs --store --json",
     ),
-    "export": Introduction("store/latest history.edn"),
-    "serve": Introduction("--port=8000"),
-    "compare": Introduction("2026-03-04 2026-03-05"),
-    "index": Introduction("store"),
-    "clean": Introduction("--keep=3"),
+    "survey": Introduction("reproduce the known results of real systems, as a table", "--short etcd"),
+    "bugs": Introduction("list the known bugs that --bug=NAME can inject", "proconsul"),
+    "check": Introduction(
+        "check stored runs or external histories",
+        "--model=cas-register history.edn",
+        "--model --initial --trust --json",
+    ),
+    "shrink": Introduction(
+        "shrink a failed run or scenario, and print it as a test",
+        "store/latest --trust --out=small.json",
+        "--out --trust --runs",
+    ),
+    "replay": Introduction(
+        "run a scenario again, and write its report",
+        "small.json --trust",
+        "--trust --budget --agent --setting --world --bisect",
+    ),
+    "keep": Introduction(
+        "accept a failure as known, and keep it to prove its fix",
+        'store/latest --trust --reason="See our ticket 412."',
+        "--reason --trust --name --into --key --budget",
+    ),
+    "export": Introduction("write a history as Jepsen's EDN or elle-cli's JSON", "store/latest history.edn"),
+    "serve": Introduction("serve a store's pages to a browser", "--port=8000"),
+    "compare": Introduction("compare two runs, nights or versions", "2026-03-04 2026-03-05"),
+    "index": Introduction("rebuild the index pages of a store", "store"),
+    "clean": Introduction("delete old runs from a store", "--keep=3"),
 }
 
 
@@ -112,6 +137,13 @@ class CommandParser(argparse.ArgumentParser):
         return text.replace("\n\n", f"\n\nexample:\n  {self.example}\n\n", 1) if self.example else text
 
 
+class Commands(argparse._SubParsersAction):  # type: ignore[type-arg]
+    """The subcommands. Each gets its summary from `INTRODUCTIONS`, for the shells' completion."""
+
+    def add_parser(self, name: str, **options: Any) -> Any:
+        return super().add_parser(name, help=INTRODUCTIONS[name].summary, **options)
+
+
 def introduce_commands(commands: Mapping[str, CommandParser]) -> None:
     """Give each subcommand's parser its entry of `INTRODUCTIONS`."""
     for name, parser in commands.items():
@@ -124,14 +156,13 @@ class GroupedCommandsFormatter(_WholeWordsFormatter):
     def _format_action(self, action: argparse.Action) -> str:
         if not isinstance(action, argparse._SubParsersAction):
             return super()._format_action(action)
-        summaries = {command.dest: command.help for command in action._get_subactions()}
-        column = max(map(len, summaries)) + 6
+        column = max(map(len, INTRODUCTIONS)) + 6
         lines = []
         for heading, names in COMMAND_GROUPS.items():
             lines.append(f"  {heading}:")
             for name in names:
                 lines += textwrap.wrap(
-                    summaries.get(name) or "",
+                    INTRODUCTIONS[name].summary,
                     max(self._width, 2 * column),
                     initial_indent=f"    {name}".ljust(column),
                     subsequent_indent=" " * column,

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from splitbrain.harness import limits
 from splitbrain.harness.cli import machine_output
-from splitbrain.harness.cli._large_files import put_off_first_compilation, show_reading_progress
+from splitbrain.harness.cli._large_files import show_reading_progress
 from splitbrain.harness.cli._output import (
     BROKEN_INPUT,
     CommandError,
@@ -36,7 +36,6 @@ def add_check_command(commands: Any) -> None:
     """Add `check` to the subparsers of `splitbrain`."""
     check = commands.add_parser(
         "check",
-        help="check stored runs or external histories",
         description="Check each run or history, and print one verdict per line.",
         epilog="Exit codes: 0 valid or allowed, 1 invalid, 2 unknown, 3 no liveness, 4 a node crashed, "
         "5 setup or fault injection failed, 64 wrong usage, 65 broken input, 70 a bug in splitbrain.",
@@ -82,7 +81,6 @@ def add_export_command(commands: Any) -> None:
     """Add `export` to the subparsers of `splitbrain`."""
     export = commands.add_parser(
         "export",
-        help="write a history as Jepsen's EDN or elle-cli's JSON",
         description="Convert a history to Jepsen's EDN or elle-cli's JSON, for use with other checkers.",
     )
     export.add_argument("path", type=Path, metavar="RUN|FILE", help="a run's directory, or a history file")
@@ -132,7 +130,6 @@ def _run_check(options: argparse.Namespace) -> int:
             try:
                 with (
                     show_compilation_progress("splitbrain check:", sys.stderr),
-                    put_off_first_compilation(history),
                     _allow_imports_near(history) if options.trust else nullcontext(),
                 ):
                     secrets = _load_secrets(history)

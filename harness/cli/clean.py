@@ -26,7 +26,6 @@ _SIZE = re.compile(r"([0-9]{1,15}(?:\.[0-9]+)?) ?(?:([kmgt])(i?)b?|b)", re.IGNOR
 def add_clean_command(commands: argparse._SubParsersAction[Any]) -> None:
     clean = commands.add_parser(
         "clean",
-        help="delete old runs from a store",
         description="Delete finished runs from a store, passes before failures. The latest night's failures "
         "stay, and so do files that splitbrain did not make. "
         "With --machines, remove what killed runs have left on machines instead.",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import pkgutil
 import sys
 import traceback
 from collections.abc import Iterator, Sequence
@@ -16,7 +17,9 @@ from splitbrain._pipes import stop_when_output_closes
 from splitbrain.harness.cli import machine_output
 from splitbrain.harness.cli._help import (
     FIRST_STEPS,
+    INTRODUCTIONS,
     CommandParser,
+    Commands,
     GroupedCommandsFormatter,
     introduce_commands,
 )
@@ -40,6 +43,24 @@ _BISECT_ABORT = 128
 _READERS = ("serve", "compare")
 _RUNNERS = ("test", "night", "hunt", "sweep", "replay", "shrink", "keep", "survey")
 """The commands that have nodes to stop, and partial results to save."""
+
+_DECLARATIONS = {
+    "starters:add_init_command": ("init",),
+    "doctor:add_doctor_command": ("doctor",),
+    "dispatch:_add_test_command": ("test",),
+    "night:add_night_command": ("night",),
+    "hunt:add_hunt_command": ("hunt",),
+    "check:add_check_command": ("check",),
+    "simulation:add_simulation_commands": ("sweep", "replay", "shrink"),
+    "keep:add_keep_command": ("keep",),
+    "dispatch:_add_bugs_command": ("bugs",),
+    "check:add_export_command": ("export",),
+    "index:add_index_commands": ("index", "serve", "compare"),
+    "survey:add_survey_command": ("survey",),
+    "hosts:add_hosts_command": ("hosts",),
+    "clean:add_clean_command": ("clean",),
+}
+"""The functions of this package that add subcommands to the parser, with the names that they add."""
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -72,7 +93,7 @@ def _dispatch(arguments: Sequence[str] | None) -> int:
         announce_night(words[1:])
     if arguments is None and words[:1] == ["check"]:
         tune_process_for_checking()
-    options = _build_parser(is_check=words[:1] == ["check"]).parse_args(words)
+    options = _build_parser(words).parse_args(words)
     with machine_output.collect_document(getattr(options, "json", False)) as options.document:
         options.document["exit_code"] = code = _run_command(words[0], options)
     return code
@@ -160,10 +181,8 @@ class _ArgumentParser(CommandParser):
         return options, unknown
 
 
-def _build_parser(*, is_check: bool = False) -> argparse.ArgumentParser:
-    """Build the parser. With `is_check`, it has only `check`: loading the others would double its time."""
-    from splitbrain.harness.cli import check
-
+def _build_parser(words: Sequence[str] = ("completion",)) -> argparse.ArgumentParser:
+    """Build the parser of a command line. Only its own command gets options, since their imports are slow."""
     parser = _ArgumentParser(
         prog="splitbrain",
         description="Run a distributed system under faults, such as partitions, kills and power cuts, and "
@@ -172,31 +191,27 @@ def _build_parser(*, is_check: bool = False) -> argparse.ArgumentParser:
         formatter_class=GroupedCommandsFormatter,
     )
     parser.add_argument("--version", action="version", version=f"splitbrain {__version__}")
-    commands = parser.add_subparsers(title="commands", required=True, metavar="COMMAND")
-    if is_check:
-        check.add_check_command(commands)
-        introduce_commands(commands.choices)
-        return parser
-    from splitbrain.harness import options as run_options
-    from splitbrain.harness.cli import (
-        clean,
-        doctor,
-        hosts,
-        hunt,
-        index,
-        keep,
-        night,
-        simulation,
-        starters,
-        survey,
-    )
+    commands = parser.add_subparsers(title="commands", required=True, metavar="COMMAND", action=Commands)
+    chosen = next((word for word in words if not word.startswith("-")), None)
+    for function, names in _DECLARATIONS.items():
+        if chosen in (*names, "completion"):
+            pkgutil.resolve_name(f"{__package__}.{function}")(commands)
+    if chosen == "completion":
+        from splitbrain.harness.cli import starters
 
-    starters.add_init_command(commands)
-    doctor.add_doctor_command(commands)
+        starters.add_completion_command(commands, parser)
+    introduce_commands(commands.choices)
+    for name in INTRODUCTIONS:
+        if name not in commands.choices:
+            commands.add_parser(name)
+    return parser
+
+
+def _add_test_command(commands: Any) -> None:
+    from splitbrain.harness import options as run_options
 
     test = commands.add_parser(
         "test",
-        help="run workloads against a system under faults, and check the results",
         description="Run each workload against the system under the selected faults, check its history, "
         "and write a report into the store. In a clone of the repository, `pytest harness/` does the same.",
         epilog="This command also accepts every pytest option, and returns pytest's exit codes.",
@@ -204,17 +219,13 @@ def _build_parser(*, is_check: bool = False) -> argparse.ArgumentParser:
     machine_output.add_json_option(test)
     run_options.add_option_groups(test, "test")
 
-    night.add_night_command(commands)
-    hunt.add_hunt_command(commands)
 
-    check.add_check_command(commands)
+# --- splitbrain bugs -----------------------------------------------------------------------------------
 
-    simulation.add_simulation_commands(commands)
-    keep.add_keep_command(commands)
 
+def _add_bugs_command(commands: Any) -> None:
     bugs = commands.add_parser(
         "bugs",
-        help="list the known bugs that --bug=NAME can inject",
         description="List the deliberate bugs that --bug=NAME can inject into a system.",
     )
     bugs.add_argument(
@@ -225,19 +236,6 @@ def _build_parser(*, is_check: bool = False) -> argparse.ArgumentParser:
         help="the system's name (default: proconsul)",
     )
     bugs.set_defaults(run=_run_bugs_command)
-
-    check.add_export_command(commands)
-    index.add_index_commands(commands)
-    survey.add_survey_command(commands)
-    hosts.add_hosts_command(commands)
-
-    clean.add_clean_command(commands)
-    starters.add_completion_command(commands, parser)
-    introduce_commands(commands.choices)
-    return parser
-
-
-# --- splitbrain bugs -----------------------------------------------------------------------------------
 
 
 def _run_bugs_command(options: argparse.Namespace) -> int:

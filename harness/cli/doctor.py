@@ -42,7 +42,6 @@ _UNTRIED = {
 def add_doctor_command(commands: Any) -> None:
     doctor = commands.add_parser(
         "doctor",
-        help="list the worlds, faults and systems that this machine supports",
         description="Test which worlds, faults and systems work on this machine, and say how to get the "
         "others. On a Docker engine, this builds splitbrain's image and starts a container.",
     )

@@ -16,7 +16,6 @@ def add_hosts_command(commands: Any) -> None:
     """Add `hosts` to the subparsers of `splitbrain`."""
     parser = commands.add_parser(
         "hosts",
-        help="list the machines that a value of --hosts selects",
         description="List the machines that --hosts=HOSTS would test, without connecting to them.",
     )
     parser.add_argument(

@@ -43,7 +43,6 @@ def add_hunt_command(commands: Any) -> None:
     """Add the `hunt` subcommand."""
     hunt = commands.add_parser(
         "hunt",
-        help="search for bugs with short trials that have random workloads, faults and settings",
         description="Search for bugs in a system: try each ordinary fault on each service, run short "
         "trials with random workloads, faults and "
         "settings until the time budget is spent, and list each bug once.",

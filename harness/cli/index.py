@@ -28,14 +28,12 @@ def add_index_commands(commands: Any) -> None:
     """Add `index`, `serve` and `compare` to the subparsers of `splitbrain`."""
     index = commands.add_parser(
         "index",
-        help="rebuild the index pages of a store",
         description="Rebuild the HTML pages that list a store's runs, and print the path of the index.",
     )
     add_trust_option(index, _rebuild_index, _TRUST)
 
     serve = commands.add_parser(
         "serve",
-        help="serve a store's pages to a browser",
         description="Serve a store's pages over HTTP on this machine, including runs in progress.",
     )
     serve.add_argument(
@@ -47,7 +45,6 @@ def add_index_commands(commands: Any) -> None:
 
     compare = commands.add_parser(
         "compare",
-        help="compare two runs, nights or versions",
         description="Print the differences between two runs, two nights, or two versions of a system.",
     )
     add_store_argument(compare, "--store")

@@ -16,7 +16,6 @@ def add_keep_command(commands: Any) -> None:
     keep = commands.add_parser(
         "keep",
         usage="%(prog)s RUN --reason=TEXT [options]",
-        help="accept a failure as known, and keep it to prove its fix",
         description="Rerun a failed run to find the faults that it needs, and how often it repeats. Write "
         "the result into kept-failures/, for you to commit. The failure then makes no run red, and "
         "`pytest kept-failures/` proves its fix.",

@@ -52,7 +52,6 @@ def add_night_command(commands: Any) -> None:
     """Add the `night` subcommand."""
     night = commands.add_parser(
         "night",
-        help="do the runs and hunts of a night file within a time budget, as in CI",
         description="Do the runs and hunts of a night file in parallel until its time budget is spent. A "
         "failed run is repeated to see whether it is flaky, and a failure in the simulator is shrunk.",
         epilog="An option of a run applies to all runs, and overrides the night file.",

@@ -66,7 +66,6 @@ def add_simulation_commands(commands: Any) -> None:
     """Add `sweep`, `replay` and `shrink` to the subparsers of `splitbrain`."""
     sweep = commands.add_parser(
         "sweep",
-        help="run many seeds in the simulator, and save every failure",
         description="Simulate each seed with each workload, and save every failure as a scenario that "
         "`splitbrain replay` and `splitbrain shrink` accept.",
         epilog="Without --nemesis, each seed draws swarm or a named fault plan.",
@@ -113,7 +112,6 @@ def add_simulation_commands(commands: Any) -> None:
 
     replay = commands.add_parser(
         "replay",
-        help="run a scenario again, and write its report",
         description="Repeat the operations and faults of a scenario, and store the run with its report. Only "
         "the simulator repeats a run exactly. A list of faults from `splitbrain shrink` is repeated until "
         "its failure returns, for up to a minute. A kept failure is repeated until its fix is proved.",
@@ -155,7 +153,6 @@ def add_simulation_commands(commands: Any) -> None:
 
     shrink = commands.add_parser(
         "shrink",
-        help="shrink a failed run or scenario, and print it as a test",
         description="Search for the smallest scenario that fails for the same reason, and save it with a "
         "pytest test. A run on real processes becomes a short list of faults that fails as often as "
         "possible.",

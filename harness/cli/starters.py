@@ -61,7 +61,6 @@ ROUTES = {
 def add_init_command(commands: Any) -> None:
     init = commands.add_parser(
         "init",
-        help="write a system file for your Compose project, or a working example",
         description=f"Read the Compose file in this directory, and write {_DRAFT} for it. With a KIND, "
         "write a small replicated store in Node.js, and the files that test it. No file is overwritten.",
     )
@@ -137,7 +136,6 @@ def _run_init_command(options: argparse.Namespace) -> int:
 def add_completion_command(commands: Any, parser: argparse.ArgumentParser) -> None:
     completion = commands.add_parser(
         "completion",
-        help="print a shell's completion script",
         description='Print a script that completes commands and options. For bash, add `eval "$(splitbrain '
         'completion bash)"` to ~/.bashrc. For zsh, save it as `_splitbrain` in a directory of $fpath.',
     )

@@ -88,7 +88,6 @@ def add_survey_command(commands: Any) -> None:
     """Add `survey` to the subparsers of `splitbrain`."""
     survey = commands.add_parser(
         "survey",
-        help="reproduce the known results of real systems, as a table",
         description="Run the tests for each system's known weaknesses and promises, and write a table of the "
         "results.",
         epilog="Exit codes: 0 all rows confirmed, 1 a row differs, 2 a row could not run, 64 wrong usage.",

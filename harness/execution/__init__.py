@@ -1,6 +1,6 @@
 """A run in the store, from its record to its report.
 
-`warmup` compiles the checkers' Numba functions in the background during a run. CI publishes only reports, so
+`warmup` compiles the checkers' Numba functions in the background during a hunt. CI publishes only reports, so
 `restoration` restores a run's directory from its report before a command reads it.
 
 `keep`, proofs and the shrinker start their reruns in `pool`. A hunt's reruns, and those without an open

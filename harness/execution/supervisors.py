@@ -1,11 +1,11 @@
-"""What surrounds a stored run: its progress display, and the compilation of its checkers."""
+"""What surrounds a stored run: its progress display, also while its checkers are compiled."""
 
 from __future__ import annotations
 
 import math
 import shlex
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, closing, contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple, TextIO
@@ -13,7 +13,6 @@ from typing import NamedTuple, TextIO
 from splitbrain.harness.execution.inspection import pause_for_cluster_inspection
 from splitbrain.harness.execution.recheck import suggest_trust_flag
 from splitbrain.harness.history import History
-from splitbrain.harness.kernels.dispatch import extend_interpreter_budget
 from splitbrain.harness.records.standings import Standing
 from splitbrain.harness.run.compilation_progress import show_compilation_progress
 from splitbrain.harness.run.crowding import CpuLoadMonitor
@@ -24,14 +23,6 @@ from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.test import get_online_checkers
 from splitbrain.harness.workers.dask_counts import SharedCounts
 from splitbrain.harness.worlds import Cluster, ConfigurableWorld
-from splitbrain.harness.worlds.catalogue import get_world_traits
-
-_INTERPRETER_SECONDS = 15.0
-"""How long a run may interpret its checkers' kernels if they are not compiled yet. Compiling takes longer."""
-
-_WARM_UP_DELAY_SECONDS = 4.0
-"""The time for which the nodes have the cores to themselves while they start. The warm-up's low priority does
-not ensure that, because Linux's autogroups give every session an equal share."""
 
 
 class ImageOrigin(NamedTuple):
@@ -113,30 +104,11 @@ class TerminalSupervisor(Supervisor):
 
 @dataclass
 class TestSupervisor(TerminalSupervisor):
-    """The supervisor of a run that a user waits for. It compiles the checkers while the cluster runs."""
+    """The supervisor of a run that a user waits for."""
 
     __test__ = False
 
-    soon: Sequence[str] = ()
-    """The workloads of the next runs, whose checkers are compiled too."""
     is_one_of_many: bool = field(default=False, kw_only=True)
-    _is_compiled: bool = field(default=True, init=False)
-
-    @contextmanager
-    def watch_run(self, run: Run, directory: Path) -> Iterator[Watchers]:
-        from splitbrain.harness.execution.warmup import CheckerWarmUpProcess  # it loads Numba
-
-        delay = _WARM_UP_DELAY_SECONDS if get_world_traits(run.record.world).has_processes else 0.0
-        with closing(CheckerWarmUpProcess([run.record.workload, *self.soon], delay)) as warm_up:
-            with super().watch_run(run, directory) as watchers:
-                yield watchers
-            self._is_compiled = not warm_up.is_running()
-
-    @contextmanager
-    def watch_compilation(self, run: Run) -> Iterator[None]:
-        extra_seconds = 0.0 if self._is_compiled else _INTERPRETER_SECONDS
-        with super().watch_compilation(run), extend_interpreter_budget(extra_seconds):
-            yield
 
 
 class TrialSupervisor(TerminalSupervisor):

@@ -1,4 +1,4 @@
-"""Compiles the checkers' kernels in the background, so that fewer are left to compile when a run ends.
+"""Compiles the checkers' kernels beside a hunt, so that fewer are left for its trials to compile.
 
 Theory of operation
 -------------------
@@ -6,7 +6,7 @@ A separate process at the lowest priority does short runs in memory and checks t
 compiles are cached (`harness.kernels.cache`). A marker file in the cache records each finished workload, so
 the work is done once for each state of the sources.
 
-No run waits for the process. It is killed when the run ends, and the run compiles any kernel that is still
+No trial waits for the process. It is killed when the hunt ends, and a trial compiles any kernel that is still
 missing. If its parent dies, its standard input closes, and it exits.
 """
 
@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from splitbrain import ROOT
-from splitbrain.harness.kernels import cache, dispatch
+from splitbrain.harness.kernels import deferred, dispatch, location
 from splitbrain.harness.worlds.guarded import open_guarded_directory
 
 if TYPE_CHECKING:
@@ -37,29 +37,26 @@ last."""
 class CheckerWarmUpProcess:
     """A background process that compiles the Numba functions which the given workloads' checkers need.
 
-    No process is started if all of them are already cached. It sleeps for `delay_seconds` before its imports.
+    No process is started if all of them are already cached.
     """
 
-    def __init__(self, workloads: Sequence[str], delay_seconds: float = 0.0) -> None:
+    def __init__(self, workloads: Sequence[str]) -> None:
         self._process: subprocess.Popen[bytes] | None = None
         built_in = [name for name in dict.fromkeys(workloads) if ":" not in name]
         missing = [name for name in [*built_in, _SEARCH] if not _get_warm_up_marker_path(name).exists()]
-        if not missing or not cache.is_cache_writable():
+        if not missing or not location.is_cache_writable():
             return
         path = os.pathsep.join([str(ROOT), *filter(None, sys.path)])
-        program = f"import runpy, time; time.sleep({delay_seconds}); "
-        program += f"runpy.run_module({__name__!r}, run_name='__main__')"
         try:
             self._process = subprocess.Popen(
-                [sys.executable, "-P", "-c", program, *missing],
+                [sys.executable, "-P", "-m", __name__, *missing],
                 stdin=subprocess.PIPE,
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.DEVNULL,
                 env=os.environ | {"PYTHONPATH": path},
                 start_new_session=True,  # keeps Ctrl-C away from it
             )
-            if hasattr(os, "SCHED_IDLE"):  # before its slow imports
-                os.sched_setscheduler(self._process.pid, os.SCHED_IDLE, os.sched_param(0))
+            deferred.lower_priority(self._process.pid)  # before its slow imports
         except OSError:
             pass
 
@@ -86,9 +83,9 @@ def hold_compilation_lock_if_needed(workload: str) -> Iterator[None]:
     Without this lock, parallel trials on a new machine would all compile the same functions.
     """
     is_cached = (
-        ":" in workload or _get_warm_up_marker_path(workload).exists() or not cache.is_cache_writable()
+        ":" in workload or _get_warm_up_marker_path(workload).exists() or not location.is_cache_writable()
     )
-    with nullcontext() if is_cached else _hold_compilation_lock("trials"):
+    with nullcontext() if is_cached else location.hold_compilation_lock("trials"):
         yield
 
 
@@ -101,7 +98,7 @@ def _kill_process_group(leader: int) -> None:
 
 
 def _get_warm_up_marker_path(workload: str) -> Path:
-    return cache.get_cache_directory() / f"{workload}.done"
+    return location.get_cache_directory() / f"{workload}.done"
 
 
 # --- The process ---------------------------------------------------------------------------------------
@@ -113,12 +110,10 @@ def _main(workloads: Sequence[str]) -> None:
         from splitbrain.harness.worlds import linux
 
         linux.send_sigcont_on_parent_exit()  # a stopped process would not see its input close
-    if hasattr(os, "nice") and not hasattr(os, "SCHED_IDLE"):
-        os.nice(19)
     dispatch.disable_interpreter()
-    cache.get_cache_directory().mkdir(parents=True, exist_ok=True)
+    location.get_cache_directory().mkdir(parents=True, exist_ok=True)
     for workload in workloads:
-        with _hold_compilation_lock(workload):
+        with location.hold_compilation_lock(workload):
             if not _get_warm_up_marker_path(workload).exists():
                 try:
                     _warm_up_linearizability_search() if workload == _SEARCH else _warm_up_workload_checkers(
@@ -132,22 +127,6 @@ def _exit_when_parent_ends() -> None:
     """Kill this process and its children once the parent ends, which closes standard input."""
     os.read(0, 1)
     _kill_process_group(os.getpid())
-
-
-@contextmanager
-def _hold_compilation_lock(workload: str) -> Iterator[None]:
-    """Hold the lock file for `workload` during the `with` block.
-
-    The lock keeps parallel processes from compiling the same Numba functions.
-    """
-    try:
-        import fcntl
-    except ImportError:
-        yield
-        return
-    with (cache.get_cache_directory() / f"{workload}.lock").open("w") as file:
-        fcntl.flock(file, fcntl.LOCK_EX)
-        yield
 
 
 def _warm_up_workload_checkers(workload: str) -> None:

@@ -50,7 +50,7 @@ from splitbrain.harness.history.records import ParsedRecords, ReadOptions, forma
 from splitbrain.harness.history.roles import ROLES
 from splitbrain.harness.history.stored import pause_garbage_collection
 from splitbrain.harness.history.writers import WRITERS, write_edn
-from splitbrain.harness.kernels.dispatch import get_interpreter_budget
+from splitbrain.harness.kernels.dispatch import get_interpreter_budget, put_off_parser
 from splitbrain.harness.limits import LimitExceeded
 
 __all__ = [
@@ -195,8 +195,10 @@ def _parse_in_chunks(
     is_enclosed = format_.name != "csv" and text.startswith(b"[", format_.start)
     if format_.name != "csv" and not is_enclosed and not _RECORD_LINE.match(text, format_.start):
         return None
-    from splitbrain.harness.history import chunks  # small files need no threads
+    from splitbrain.harness.history import chunks, tokens  # small files need no threads
 
+    if put_off_parser(tokens.split_lines, size, _BYTES_PER_SECOND[format_.name], chunks.load_kernel):
+        return None
     file.seek(len(head) - len(text) + format_.start)
     reader = chunks.ChunkReader(path, format_.name, format_.separator)
     try:

@@ -21,7 +21,6 @@ import functools
 import hashlib
 import os
 import pickle
-import shutil
 import sys
 import tempfile
 from collections.abc import Callable
@@ -34,46 +33,11 @@ from numba.core import compiler, event, serialize
 from numba.core.caching import _Cache
 
 from splitbrain.harness.kernels import sources
-from splitbrain.harness.kernels.location import get_cache_root
+from splitbrain.harness.kernels.location import create_cache_directory, get_cache_directory
 from splitbrain.harness.kernels.timing import COMPILATION, OVERHEAD, CompilationTimeTracker
-
-_STATES_KEPT = 8
-"""The number of cache directories to keep, most recently used first. Each is for one `_STATE`."""
 
 _TOOLCHAIN = (sys.version, numba.__version__, llvmlite.__version__)
 """Compiled code depends on the binary interfaces of Python and Numba, so it is valid only for these."""
-
-_STATE = hashlib.sha256(repr((*_TOOLCHAIN, sources.hash_kernel_sources())).encode()).hexdigest()
-"""The digest of the toolchain and of the sources of all kernels."""
-
-
-@functools.cache
-def get_cache_directory() -> Path:
-    """Return the directory that caches the compiled Numba functions for the current sources and toolchain."""
-    return get_cache_root() / _STATE[:32]
-
-
-def _create_cache_directory(directory: Path) -> None:
-    """Create a cache directory if it is missing. Raises OSError.
-
-    After creating it, delete the least recently used cache directories, so that at most `_STATES_KEPT`
-    remain.
-    """
-    if directory.is_dir():
-        return
-    directory.mkdir(parents=True, exist_ok=True)
-    others = sorted(directory.parent.iterdir(), key=lambda path: path.stat().st_mtime, reverse=True)
-    for old in others[_STATES_KEPT:]:
-        shutil.rmtree(old, ignore_errors=True)
-
-
-def is_cache_writable() -> bool:
-    """Return whether the cache directory is writable, so that compiled kernels persist."""
-    try:
-        _create_cache_directory(get_cache_directory())
-    except OSError:
-        return False
-    return os.access(get_cache_directory(), os.W_OK)
 
 
 def count_compiled_kernels() -> int:
@@ -104,7 +68,7 @@ class _KernelCache(_Cache):
     def _load_compiled_code(self, signature: Any, target: Any) -> Any:
         target.refresh()
         with contextlib.suppress(OSError):  # missing or read-only
-            os.utime(get_cache_directory())  # so that `_create_cache_directory` does not evict it
+            os.utime(get_cache_directory())  # so that `create_cache_directory` does not evict it
         file = self._build_cache_path(signature, target.codegen())
         if not file.exists():
             _hardlink_from_other_cache_directory(file)
@@ -120,7 +84,7 @@ class _KernelCache(_Cache):
         code: bytes = serialize.dumps(result._reduce())  # type: ignore[no-untyped-call]
         file = self._build_cache_path(signature, result.codegen)
         try:
-            _create_cache_directory(file.parent)
+            create_cache_directory(file.parent)
             with tempfile.NamedTemporaryFile(dir=file.parent, delete=False) as temporary:
                 try:
                     temporary.write(code)
@@ -156,7 +120,7 @@ def _hardlink_from_other_cache_directory(file: Path) -> None:
     """
     for other in file.parent.parent.glob(f"*/{file.name}"):
         with contextlib.suppress(OSError):  # just evicted, or another process linked it first
-            _create_cache_directory(file.parent)
+            create_cache_directory(file.parent)
             os.link(other, file)
             return
 

@@ -7,6 +7,8 @@ Rules
 -----
 1. A process has a budget of seconds for interpreting. A call is interpreted if its arguments are small enough
    for the rest of the budget, and its kernel has not been compiled or loaded yet.
+   A kernel that is not in the cache may overdraw the budget by `UNCACHED_SECONDS`, and is compiled after the
+   process has ended (`harness.kernels.deferred`). That stops once an input proves to be large.
 2. An interpreted call that exceeds the budget, overflows an integer or raises an exception is undone, and
    repeated with compiled code. So a kernel may have no effect except on the arrays that it receives.
 3. A kernel must compute the same in both modes. Numba widens every integer to 64 bits before an operation,
@@ -29,6 +31,7 @@ from typing import Any, TypeVar, cast
 import numpy as np
 from numpy.typing import NDArray
 
+from splitbrain.harness.kernels import location
 from splitbrain.harness.kernels.timing import OVERHEAD
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
@@ -43,8 +46,23 @@ _SECONDS_PER_ELEMENT = 5e-6
 """The estimated cost of an interpreted call, for each element of the arrays that it receives."""
 
 
+UNCACHED_SECONDS = 15.0
+"""How much longer a process may interpret kernels that it would have to compile. A checker's take longer."""
+
+_UNCACHED_CALL_SECONDS = 5.0
+"""The same for one call, which may be a search without an end in sight."""
+
+_UNCACHED_BYTES = range(4 << 20, 32 << 20)
+"""The sizes of files that would need compiled code, but are checked without it sooner than it compiles."""
+
+_LOOP_SECONDS_PER_ELEMENT = 1e-6
+"""The cost of a typical call. The estimate above is cautious, because cached code is the cheap way out."""
+
+
 class _Budget:
     seconds_left = float(os.environ.get(BUDGET_VARIABLE, _BUDGET_SECONDS))
+    has_large_input = False
+    has_put_off = False
 
 
 class _InterpretedCall(threading.local):
@@ -60,6 +78,16 @@ def get_interpreter_budget() -> float:
     return _Budget.seconds_left
 
 
+def get_uncached_budget() -> float:
+    """Return the seconds for which this process may still interpret kernels that are not in the cache."""
+    return _Budget.seconds_left + (0.0 if _Budget.has_large_input else UNCACHED_SECONDS)
+
+
+def prefers_compiled_code() -> bool:
+    """Return whether the budget is used up, and no kernel was interpreted for want of compiled code."""
+    return _Budget.seconds_left <= 0 and not _Budget.has_put_off
+
+
 def disable_interpreter() -> None:
     """Make this process use compiled code for every call from now on."""
     _Budget.seconds_left = -math.inf
@@ -67,7 +95,7 @@ def disable_interpreter() -> None:
 
 @contextmanager
 def extend_interpreter_budget(seconds: float) -> Iterator[None]:
-    """Interpret for up to `seconds` more within the `with` block, because the kernels are not cached yet."""
+    """Interpret for up to `seconds` more within the `with` block, even kernels that are cached."""
     before = _Budget.seconds_left
     _Budget.seconds_left += seconds
     try:
@@ -84,6 +112,7 @@ class Kernel:
         self.may_interpret = interpret
         self.py_func = function
         """The Python function, under the name that Numba's dispatchers give it."""
+        self._name = f"{function.__module__}.{function.__qualname__}"
         self._options = {"cache": cache, "nogil": nogil}
         self._dispatcher: Any = None
 
@@ -92,19 +121,48 @@ class Kernel:
             if time.monotonic() > deadline:
                 raise TimeoutError
             return self.py_func(*arguments, **keywords)
-        if self._dispatcher is None and self.may_interpret and (seconds := _Budget.seconds_left) > 0:
+        if self._dispatcher is None:
             arrays = list(find_arrays((*arguments, *keywords.values())))
-            if sum(array.size for array in arrays) * _SECONDS_PER_ELEMENT < seconds:
+            for seconds, is_put_off in self._iter_attempts(sum(array.size for array in arrays)):
                 originals = [(array, array.copy()) for array in arrays if array.flags.writeable]
-                began = time.monotonic()
+                began, used = time.monotonic(), time.thread_time()
                 try:
                     return self.interpret(arguments, keywords, seconds)
-                except Exception:
+                except Exception as error:
                     for array, original in originals:
                         array[...] = original
+                    if not isinstance(error, TimeoutError):
+                        break
                 finally:
                     _Budget.seconds_left -= time.monotonic() - began
+                    if is_put_off and not keywords:
+                        example = functools.partial(_compile, self, arguments)
+                        self.compile_later(example, time.thread_time() - used)
         return (self._dispatcher or self.get_dispatcher())(*arguments, **keywords)
+
+    def _iter_attempts(self, elements: int) -> Iterator[tuple[float, bool]]:
+        """Yield the seconds of each attempt to interpret a call, and whether it puts off a compilation."""
+        if self.may_interpret and elements * _SECONDS_PER_ELEMENT < _Budget.seconds_left:
+            yield _Budget.seconds_left, False
+        if self.may_interpret and self.may_put_off(elements * _LOOP_SECONDS_PER_ELEMENT):
+            yield min(get_uncached_budget(), _UNCACHED_CALL_SECONDS), True
+
+    def may_put_off(self, seconds: float) -> bool:
+        """Return whether to do without the kernel's compiled code, if that costs so many seconds."""
+        if self._dispatcher is not None or not self._options["cache"] or seconds >= get_uncached_budget():
+            return False
+        with OVERHEAD:
+            return not location.was_cached(self._name)
+
+    def compile_later(self, compile_kernel: Callable[[], object], seconds: float) -> None:
+        """Record that the lack of compiled code has cost `seconds`. Another process may call the function."""
+        from splitbrain.harness.kernels import deferred  # small checks need no subprocesses
+
+        _Budget.has_put_off = True
+        deferred.compile_later(self._name, compile_kernel, seconds)
+
+    def __reduce__(self) -> str:
+        return self.py_func.__qualname__
 
     def interpret(self, arguments: tuple[Any, ...], keywords: dict[str, Any], seconds: float) -> Any:
         """Call the function in the interpreter. Raises FloatingPointError if an integer overflows.
@@ -131,6 +189,22 @@ class Kernel:
     def _numba_type_(self) -> Any:
         """The type that Numba reads when it compiles a call of this kernel."""
         return self.get_dispatcher()._numba_type_
+
+
+def put_off_parser(kernel: Any, size: int, bytes_per_second: float, load: Callable[[], object]) -> bool:
+    """Return whether to read `size` bytes with a slower parser, because this kernel is not in the cache.
+
+    `load` calls the kernel with an empty text, perhaps in another process.
+    """
+    _Budget.has_large_input |= size >= _UNCACHED_BYTES.stop
+    if is_put_off := size in _UNCACHED_BYTES and kernel.may_put_off(size / bytes_per_second):
+        kernel.compile_later(load, size / bytes_per_second)
+    return bool(is_put_off)
+
+
+def _compile(kernel: Kernel, arguments: tuple[Any, ...]) -> None:
+    dispatcher = kernel.get_dispatcher()
+    dispatcher.compile(tuple(map(dispatcher.typeof_pyval, arguments)))
 
 
 def find_arrays(value: Any) -> Iterator[NDArray[Any]]:

@@ -72,7 +72,6 @@ class PromiseTestRun:
         record: TestRecord,
         test: Test,
         properties: list[tuple[str, object]],
-        soon: Sequence[str],
         background: BackgroundRun | None = None,
     ) -> None:
         self._background = background
@@ -82,8 +81,6 @@ class PromiseTestRun:
         """The test's user properties. pytest-xdist sends them to the controller with the report."""
         self._record = record
         self._test = test
-        self._later_workloads = soon
-        """The workloads of later runs. Their checkers are compiled during this run."""
 
     def run(self) -> None:
         """Perform the run, and fail the test unless the system kept every promise.
@@ -148,7 +145,7 @@ class PromiseTestRun:
         from splitbrain.harness.runner import Run
 
         options = read_options(self._config.option)
-        supervisor = TestSupervisor(sys.stdout, record.stop_on_violation, soon=self._later_workloads)
+        supervisor = TestSupervisor(sys.stdout, record.stop_on_violation)
         supervisor.is_brief = self._config.option.verbose < 1
         supervisor.list_standings = gate.list_standings if gate.kept else None
         destination = Destination(Path(options.store), review=partial(gate.review, record))

@@ -1,4 +1,4 @@
-"""Kernels are compiled beside a run; whatever becomes of the process that does it, nobody is worse off."""
+"""Kernels are compiled beside a hunt; whatever becomes of the process that does it, nobody is worse off."""
 
 from __future__ import annotations
 
@@ -84,67 +84,6 @@ os.kill(process._process.pid, signal.SIGSTOP)
 process.close()
 """
     await_end(int(ended(begin(tmp_path, then))))
-
-
-WORKLOAD = """
-import os
-from pathlib import Path
-from splitbrain.harness.verdict import Verdict
-from splitbrain.workloads.set import Set
-
-def compiling():
-    "Processes that this one has begun to compile kernels."
-    found = []
-    for process in Path("/proc").glob("[0-9]*"):
-        try:
-            parent = (process / "stat").read_text().rpartition(")")[2].split()[1]
-            if int(parent) == os.getpid() and b"execution.warmup" in (process / "cmdline").read_bytes():
-                found.append(process.name)
-        except OSError:
-            pass  # it has ended
-    return found
-
-class Workload(Set):
-    beside = []
-
-    async def open(self, test, cluster, node):
-        self.beside += compiling()
-        return await super().open(test, cluster, node)
-
-    def checkers(self, test):
-        return [self]
-
-    def check(self, history):
-        left = compiling()
-        valid = "valid" if self.beside and not left else "invalid"
-        return Verdict(checker="mine", valid=valid, summary=f"beside the run: {self.beside}; now: {left}")
-"""
-
-
-@pytest.mark.skipif(sys.platform != "linux", reason="looks into /proc")
-def test_it_is_beside_a_run_and_nobody_waits_for_it_when_that_is_judged(tmp_path: Path) -> None:
-    """Nor for the built-in workloads' kernels, when the workload is one's own."""
-    (tmp_path / "mine.py").write_text(WORKLOAD)
-    suite = Path(__file__).parents[3] / "harness" / "test_promises.py"
-    options = ["--workload=mine:Workload", "--world=memory", "--system=memory", "--time-limit=1"]
-    done = subprocess.run(
-        [
-            sys.executable,
-            "-m",
-            "pytest",
-            "-p",
-            "no:cacheprovider",
-            str(suite),
-            *options,
-            f"--store={tmp_path}",
-        ],
-        env={**os.environ, "NUMBA_CACHE_DIR": str(tmp_path / "cache"), "PYTHONPATH": str(tmp_path)},
-        capture_output=True,
-        text=True,
-        timeout=120,
-        check=False,
-    )
-    assert done.returncode == 0, done.stdout + done.stderr
 
 
 def test_where_nothing_can_be_kept_nothing_is_begun(tmp_path: Path) -> None:

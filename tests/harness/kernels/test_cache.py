@@ -15,7 +15,7 @@ import numba
 import pytest
 from numba.core import event
 
-from splitbrain.harness.kernels.cache import _STATES_KEPT
+from splitbrain.harness.kernels.location import _STATES_KEPT
 from splitbrain.harness.kernels.sources import SOURCES
 from splitbrain.harness.kernels.timing import COMPILING_MESSAGE, CompilationTimeTracker
 from splitbrain.harness.worlds.real.bundle import TOP_LEVEL
@@ -75,7 +75,7 @@ FORKING = """
 import json, os, sys, traceback
 import numba
 
-os.environ["SPLITBRAIN_INTERPRETER_SECONDS"] = "0"
+os.environ["SPLITBRAIN_INTERPRETER_SECONDS"] = "-inf"
 for line in sys.stdin:
     code, cache, clone = json.loads(line)
     heard, say = os.pipe()
@@ -247,8 +247,8 @@ def test_kernels_that_are_used_are_kept_however_many_others_are_compiled(
         os.utime(folder, (time.time() - 1000 * age,) * 2)
     assert not compiled(tmp_path)[0]
     code = "from pathlib import Path; "
-    code += "from splitbrain.harness.kernels.cache import _create_cache_directory; "
-    said(code + f"_create_cache_directory(Path({str(used.with_name('new'))!r}))", tmp_path)
+    code += "from splitbrain.harness.kernels.cache import create_cache_directory; "
+    said(code + f"create_cache_directory(Path({str(used.with_name('new'))!r}))", tmp_path)
     assert {folder.name for folder in used.parent.iterdir()} == {
         "new",
         used.name,
