@@ -39,6 +39,7 @@ BENCHMARKS = {
         " drops-writes.early.set.none.none.kill.twin",
         "all targets met",
     ),
+    "commands": ("-m benchmarks.commands help check-small", "| check-small | again |"),
     "run_loop": ("benchmarks/run_loop.py 500", "{"),
     "scale": ("benchmarks/scale.py --operations=1000 --runs=1", "simulated runs in one process"),
     "targets": ("-m benchmarks.targets small-checks --baseline=HEAD --rounds=1", "`elle-py` on six events"),
