@@ -81,8 +81,11 @@ def write(path: Path, text: str) -> Path:
 def _get_template_environment(directory: Path) -> Environment:
     from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
+    from splitbrain.harness.report.template_cache import TemplateCache
+
     environment = Environment(
         loader=FileSystemLoader([directory, _HERE]),
+        bytecode_cache=TemplateCache(Path(__file__)),
         autoescape=True,
         finalize=_escape_control_characters,
         undefined=StrictUndefined,
