@@ -31,6 +31,7 @@ import llvmlite
 import numba
 from numba.core import compiler, event, serialize
 from numba.core.caching import _Cache
+from numba.core.runtime import rtsys
 
 from splitbrain.harness.kernels import sources
 from splitbrain.harness.kernels.location import create_cache_directory, get_cache_directory
@@ -66,14 +67,17 @@ class _KernelCache(_Cache):
             return self._load_compiled_code(signature, target)
 
     def _load_compiled_code(self, signature: Any, target: Any) -> Any:
-        target.refresh()
+        # Numba's own cache calls `target.refresh()`, which also imports all that only the compiler needs.
+        rtsys.initialize(target)
         with contextlib.suppress(OSError):  # missing or read-only
             os.utime(get_cache_directory())  # so that `create_cache_directory` does not evict it
         file = self._build_cache_path(signature, target.codegen())
         if not file.exists():
             _hardlink_from_other_cache_directory(file)
         try:
-            payload = pickle.loads(file.read_bytes())
+            if b"_numba_hashsecret" in (code := file.read_bytes()):  # only those imports define this symbol
+                target.refresh()
+            payload = pickle.loads(code)
             return compiler.CompileResult._rebuild(target, *payload)  # type: ignore[no-untyped-call]
         except Exception:  # missing or damaged: Numba compiles the kernel and saves it again
             return None

@@ -5,8 +5,8 @@ sooner than that, from the same source.
 
 Rules
 -----
-1. A process has a budget of seconds for interpreting. A call is interpreted if its arguments are small enough
-   for the rest of the budget, and its kernel has not been compiled or loaded yet.
+1. A process has a budget of processor time for interpreting. A call is interpreted if its arguments are small
+   enough for the rest of the budget, and its kernel has not been compiled or loaded yet.
    A kernel that is not in the cache may overdraw the budget by `UNCACHED_SECONDS`, and is compiled after the
    process has ended (`harness.kernels.deferred`). That stops once an input proves to be large.
 2. An interpreted call that exceeds the budget, overflows an integer or raises an exception is undone, and
@@ -68,6 +68,8 @@ class _Budget:
 class _InterpretedCall(threading.local):
     deadline: float | None = None
     """When the call that this thread is interpreting must end, or None if there is no such call."""
+    processor_deadline = 0.0
+    """The same by `time.thread_time`, which decides. That clock is too slow to read at every call."""
 
 
 _CALL = _InterpretedCall()
@@ -119,13 +121,15 @@ class Kernel:
     def __call__(self, *arguments: Any, **keywords: Any) -> Any:
         if (deadline := _CALL.deadline) is not None:  # called by another kernel
             if time.monotonic() > deadline:
-                raise TimeoutError
+                if (seconds := _CALL.processor_deadline - time.thread_time()) <= 0:
+                    raise TimeoutError
+                _CALL.deadline = time.monotonic() + seconds
             return self.py_func(*arguments, **keywords)
         if self._dispatcher is None:
             arrays = list(find_arrays((*arguments, *keywords.values())))
             for seconds, is_put_off in self._iter_attempts(sum(array.size for array in arrays)):
                 originals = [(array, array.copy()) for array in arrays if array.flags.writeable]
-                began, used = time.monotonic(), time.thread_time()
+                began = time.thread_time()
                 try:
                     return self.interpret(arguments, keywords, seconds)
                 except Exception as error:
@@ -134,10 +138,9 @@ class Kernel:
                     if not isinstance(error, TimeoutError):
                         break
                 finally:
-                    _Budget.seconds_left -= time.monotonic() - began
+                    _Budget.seconds_left -= (used := time.thread_time() - began)
                     if is_put_off and not keywords:
-                        example = functools.partial(_compile, self, arguments)
-                        self.compile_later(example, time.thread_time() - used)
+                        self.compile_later(functools.partial(_compile, self, arguments), used)
         return (self._dispatcher or self.get_dispatcher())(*arguments, **keywords)
 
     def _iter_attempts(self, elements: int) -> Iterator[tuple[float, bool]]:
@@ -167,10 +170,11 @@ class Kernel:
     def interpret(self, arguments: tuple[Any, ...], keywords: dict[str, Any], seconds: float) -> Any:
         """Call the function in the interpreter. Raises FloatingPointError if an integer overflows.
 
-        Raises TimeoutError if it calls another kernel after `seconds`.
+        Raises TimeoutError if it calls another kernel after `seconds` of processor time.
         """
         try:
             _CALL.deadline = time.monotonic() + seconds
+            _CALL.processor_deadline = time.thread_time() + seconds
             with OVERHEAD, np.errstate(all="raise"):
                 return _convert_scalars(self.py_func(*arguments, **keywords))
         finally:

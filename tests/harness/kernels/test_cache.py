@@ -15,6 +15,7 @@ import numba
 import pytest
 from numba.core import event
 
+from splitbrain.harness.kernels import cache as cache  # it registers the listener with Numba
 from splitbrain.harness.kernels.location import _STATES_KEPT
 from splitbrain.harness.kernels.sources import SOURCES
 from splitbrain.harness.kernels.timing import COMPILING_MESSAGE, CompilationTimeTracker
