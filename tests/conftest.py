@@ -107,6 +107,12 @@ def pytest_configure(config: pytest.Config) -> None:
         stack.enter_context(dispatch.extend_interpreter_budget(INTERPRETER_SECONDS))
         config.add_cleanup(stack.close)
         os.environ[dispatch.BUDGET_VARIABLE] = str(INTERPRETER_SECONDS)
+        # Hypothesis would parse every loaded module for constants, in each worker. That is slow, and makes
+        # the examples depend on what the worker has run before. The night does use the constants.
+        with suppress(ImportError):
+            from hypothesis.internal.conjecture import providers
+
+            providers.is_local_module_file = lambda path: False
         config.option.loadscopereorder = False  # pytest-xdist would leave a file with one long test for last
     else:
         dispatch.disable_interpreter()  # child processes do interpret

@@ -59,7 +59,8 @@ def _make_example(dtype: np.dtype[Any], dimensions: int, layout: str, is_writabl
 
 
 @atexit.register
-def _start_compiling() -> None:
+def start_compiling() -> None:
+    """Hand the recorded kernels to a new process. A process that ends by `os._exit` must call this itself."""
     if _Requests.seconds < _WORTHWHILE_SECONDS or not location.is_cache_writable():
         return
     path = os.pathsep.join([str(ROOT), *filter(None, sys.path)])

@@ -31,14 +31,15 @@ def all_imports():
 
 def find_imports(name, files):
     tree = ast.parse((ROOT / name).read_text())
+    statements = list(_walk_statements(tree))
     type_only = {
         inner
-        for node in ast.walk(tree)
+        for node in statements
         if isinstance(node, ast.If) and ast.unparse(node.test) == "TYPE_CHECKING"
         for statement in node.body
-        for inner in ast.walk(statement)
+        for inner in _walk_statements(statement)
     }
-    for node in ast.walk(tree):
+    for node in statements:
         if isinstance(node, ast.Import):
             modules = [alias.name for alias in node.names]
         elif isinstance(node, ast.ImportFrom):
@@ -48,6 +49,14 @@ def find_imports(name, files):
             continue
         for target in sorted({_file_of(module, files) for module in modules} - {None, name}):
             yield Import(name, node.lineno, target, node in type_only)
+
+
+def _walk_statements(node):
+    """Do as `ast.walk`, without the expressions, which have no imports and are most of the nodes."""
+    yield node
+    for field in ("body", "handlers", "cases", "orelse", "finalbody"):
+        for child in getattr(node, field, ()):
+            yield from _walk_statements(child)
 
 
 def _file_of(module, files):

@@ -257,7 +257,8 @@ def _preload_modules(workloads: Sequence[str], job: EntryJob) -> None:
     """
     from numba.core.registry import cpu_target
 
-    from splitbrain.harness.kernels import cache, dispatch
+    from splitbrain.harness.kernels import cache as cache  # only loads it
+    from splitbrain.harness.kernels import dispatch, location
     from splitbrain.harness.report import pages
 
     system, world = job.entry.system, job.entry.world
@@ -266,7 +267,7 @@ def _preload_modules(workloads: Sequence[str], job: EntryJob) -> None:
         if ":" not in name:
             assembly.find_workload(name)
     pages.compile_report_templates()
-    cache.get_cache_directory()
+    location.get_cache_directory()
     cpu_target.target_context.refresh()  # the first load of a kernel spends most of its time here
     if ":" not in system:
         registry.create_system(system)
