@@ -4,7 +4,8 @@ Rules
 -----
 1. A run *owes* a whole cycle to each fault whose timing the user left open, and to each of its named targets.
    Without targets, the leader or each service of an application gets one, and a crash also hits all replicas
-   together. The run goes past its time limit for them. Further faults follow only while they fit.
+   together. Kinds that can be active together then overlap for at least half of the time limit. The run goes
+   past its time limit for all this. Further faults follow only while they fit.
 2. If no leader is known, a fault on the leader is repeated for each replica. Unless the user has aimed at the
    leader, that ends with the first takeover. If the user has, and no loss disturbs the clients, each replica
    is also lost for as long as a failover may take.
@@ -126,11 +127,13 @@ class TurnTaker:
             # A failure detector must also undo a reaction that it has only begun, so not all are long.
             long = replace(turn, min_seconds=test.long_fault_seconds)
             turn = long if number % 3 == 1 and driver.now() < self._find_latest_ns(long) else turn
+            if test.nemesis.has_overlaps:
+                await cycle.await_recovery(turn)
+                cycle.limit_ns = max(cycle.limit_ns, driver.now() + nanoseconds(test.time_limit / 2))
+                return True
             await cycle.await_recovery(turn, latest_ns := self._find_latest_ns(turn))
             if driver.now() >= latest_ns:
                 break
-            if test.nemesis.has_overlaps:
-                return True
             await self._perform(turn)
         return False
 

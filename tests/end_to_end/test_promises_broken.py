@@ -94,7 +94,9 @@ def test_a_leader_that_acknowledges_before_replication_loses_writes_and_the_chec
     assert run.exit_code == 1, run.output
     verdict = run.verdict("set-partition", "set-full")
     assert verdict.valid == "invalid"
-    lost = [evidence for evidence in verdict.evidence if "lost" in evidence.summary.lower()]
+    # The bug may crash a majority. Without a read after the recovery, a missing write is only a stale read.
+    has_crashed = any(one.kind == "crash" for one in run.results("set-partition").problems)
+    lost = [one for one in verdict.evidence if one.kind == "lost" or (has_crashed and one.kind == "stale")]
     assert lost, verdict
     assert all(evidence.operations for evidence in lost)
 

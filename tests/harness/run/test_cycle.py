@@ -1,5 +1,6 @@
 """Faults that last until they have shown their result: in virtual time, and on real processes."""
 
+import itertools
 import shutil
 import sys
 from dataclasses import replace
@@ -152,6 +153,13 @@ def test_a_recovery_that_the_users_times_hide_gets_one_more_fault_of_the_same_le
 )
 def test_no_fault_is_added_after_a_recovery_or_an_overlap_on_purpose(play, case, plan):
     assert len(play(case, f"--nemesis={plan}")["faults"]) == 2
+
+
+def test_kinds_overlap_although_their_cycles_have_used_up_the_time_limit(play):
+    run = play(CLUSTER.twin, "--nemesis=pause,kill", "--nodes=5", "--time-limit=10")
+    first, second, *later = run["faults"]
+    assert run["outcome"] == "valid" and first.end_ns < second.begin_ns
+    assert any(one.end_ns > other.begin_ns for one, other in itertools.pairwise(later))
 
 
 def test_the_users_times_are_kept_although_they_are_too_short_for_a_takeover(play):
