@@ -27,7 +27,6 @@ from splitbrain.impl.server.agent import Agent
 from splitbrain.impl.server.driver import Driver
 from splitbrain.impl.state import StateMachine, Store, Watch, WatchRegistry, encode_command
 from splitbrain.impl.state.machine import StateView
-from splitbrain.impl.storage import Storage
 from splitbrain.impl.storage import format as log
 
 # ---- Reads
@@ -326,9 +325,8 @@ class SkipsDirectorySync(Agent):
 
         port: Any = real_ports
         port._flush_directory = lambda directory: None
-        opening: Any = Storage.open
-        opening.__kwdefaults__["segment_bytes"] = 1
-        super().__init__(config, ports, **parts)
+        sizes = replace(config.test_sizes, segment_bytes=1)
+        super().__init__(replace(config, test_sizes=sizes), ports, **parts)
 
 
 class IgnoresDiskFullErrors(_AgentWithFaultyDisk):
