@@ -75,7 +75,7 @@ def test_a_run_ends_with_a_verdict_a_report_and_everything_in_the_store(
     judged = store.read_results(directory)
     assert (judged.outcome, judged.problems) == ("valid", [])
     assert judged.operations == sum(sum(count.values()) for count in judged.counts.values()) > 0
-    for fault in get_fault_statistics(judged):  # in the summary, and for `splitbrain check` to say again
+    for fault in get_fault_statistics(judged)[:3]:  # the summary has the first ones, and the report all
         for side in (side for side in fault["sides"] if side["begun"]):
             assert f"{side['ok']} of {side['begun']} via {describe_side(side)}" in done.stdout
     assert f"  promise kept: {record.promise}\n" in done.stdout
