@@ -27,11 +27,19 @@ _BY_COLUMN = {
     "low-rate": {"rate": 3.0},
     "kills": {"nemesis": "kill"},
 }
+_EACH_DATACENTER = ",".join(
+    f"partition[target=n{one}1 start={13 * one - 11} duration=11]" for one in (1, 2, 3)
+)
+_BY_CELL = {
+    # The defect shows only while the datacenter that takes the others' queries is cut off.
+    ("failover", "all-alive"): {"nemesis": _EACH_DATACENTER, "time_limit": 40.0},
+}
 
 
 def run_cell(row, column, seed=1):
     """Return the run's results and history."""
     fields = _SMALL_RUN | row.spec | _BY_COLUMN.get(column, {}) | {"workload": row.workload, "seed": seed}
+    fields |= _BY_CELL.get((row.name, column), {})
     if column in AWKWARD:  # one difficulty at a time
         fields["time_limit"] = find_workload(row.workload).time_limit
     elif column == "lag":  # at the default rate, a workload may leave a key before the replicas show it
