@@ -60,7 +60,7 @@ class ScratchWriter:
 
     async def write(self, client: Any) -> None:
         self.sent += 1
-        name = f"{self.key}-{self.sent}"
+        name = f"{self.key}_{self.sent}"
         if self.read_request == "read_counter_value":
             await client.add(self.key, 1)
         elif self.read_request == "dequeue":
@@ -76,8 +76,8 @@ class ScratchWriter:
         elif self.read_request == "read_counter_value":
             count = await asyncio.wait_for(client.read_counter_value(self.key), _READ_SECONDS)
             self.found = min(int(count or 0), len(self.acknowledged))
-        elif self.read_request == "scan":  # it need not return the keys, and its prefix may be a directory
-            listed = await asyncio.wait_for(client.scan(self.key.rpartition("/")[0] + "/"), _READ_SECONDS)
+        elif self.read_request == "scan":  # it need not return the keys
+            listed = await asyncio.wait_for(client.scan(f"{self.key}_"), _READ_SECONDS)
             self.found = min(len(listed), len(self.acknowledged))
         else:
             for name in (one for one in self.acknowledged if one not in self._seen):

@@ -121,7 +121,8 @@ def run(describe, directory):
     [
         "invariant",
         "register",
-        *(pytest.param(one, marks=pytest.mark.nightly) for one in ("set", "counter", "queue")),
+        "set",
+        *(pytest.param(one, marks=pytest.mark.nightly) for one in ("counter", "queue")),
     ],
 )
 @pytest.mark.parametrize(("mode", "outcome"), [("overflows", "invalid"), ("refuses", "valid")])
