@@ -45,9 +45,9 @@ from splitbrain.harness.options.fault_plans import format_plan_id
 from splitbrain.harness.options.parsing import write_options
 from splitbrain.harness.scripted.options import share_command_line
 from splitbrain.harness.secrecy import Secrets, hide_recent_secrets
-from splitbrain.harness.store import StoreError
+from splitbrain.harness.store import StoreError, TestRecord
 from splitbrain.harness.store.fallback import format_fallback_notices
-from splitbrain.harness.suite import BRIEF
+from splitbrain.harness.suite import BRIEF, main_job
 from splitbrain.harness.suite.gate import list_stale_warnings, read_gate
 from splitbrain.harness.suite.run import PromiseTestRun
 from splitbrain.harness.terminal import make_printable
@@ -56,8 +56,8 @@ from splitbrain.harness.worlds.catalogue import get_world_traits
 
 if TYPE_CHECKING:
     from splitbrain.harness.scripted.cluster import ScriptedCluster
-    from splitbrain.harness.suite.background import BackgroundRun
     from splitbrain.harness.suite.night import PlannedRun, PytestNightRunner
+    from splitbrain.harness.suite.overlap import OverlappingRuns
     from splitbrain.harness.suite.scripted import ScriptedTestRun
     from splitbrain.harness.test import Test
 
@@ -154,7 +154,7 @@ def pytest_configure_node(node: Any) -> None:
 _HEADER: pytest.StashKey[list[str]] = pytest.StashKey()
 _NIGHT: pytest.StashKey[PytestNightRunner] = pytest.StashKey()
 _SCRIPTED: pytest.StashKey[ScriptedTestRun] = pytest.StashKey()
-_BACKGROUND: pytest.StashKey[BackgroundRun] = pytest.StashKey()
+_OVERLAP: pytest.StashKey[OverlappingRuns | None] = pytest.StashKey()
 _NO_REAL_WORLD: pytest.StashKey[str | None] = pytest.StashKey()
 """Why this machine cannot run real processes, if the session fell back to the simulator."""
 
@@ -253,6 +253,8 @@ def _list_selected_workloads(options: RunOptions) -> list[str]:
     asked = options.workload
     if asked is not None:
         return workloads.parse_workload_names(asked)
+    if main_job.is_main_job(options):
+        return list(main_job.WORKLOADS)
     if (description := resolve.read_system_file(options)) is not None:
         return list(description.promises or workloads.DEFAULT)
     with suppress(registry.UnknownName):  # `_check_options` reports it
@@ -311,33 +313,37 @@ def splitbrain_promise(request: pytest.FixtureRequest) -> PromiseTestRun | Plann
         from splitbrain.harness.suite.night import PlannedRun
 
         return PlannedRun(config.stash[_NIGHT], request.param, request)
-    workload, nemesis = request.param
-    record = resolve.build_test_record(config.option, workload, nemesis)
+    if len(items := request.session.items) > 1 and _OVERLAP not in config.stash:
+        config.stash[_OVERLAP] = _plan_overlapping_runs(config, items)
+    record = _build_record(config, *request.param)
     test = assembly.build_test(record)
     if test.promise is None:
         pytest.skip(f"skipped: {assembly.explain_missing_promise(test)}")
-    reason = config.stash.get(_NO_REAL_WORLD, None)
-    if reason is not None:
+    return PromiseTestRun(
+        config, record, test, request.node.user_properties, config.stash.get(_OVERLAP, None)
+    )
+
+
+def _build_record(config: pytest.Config, workload: str, nemesis: str) -> TestRecord:
+    record = main_job.build_test_record(read_options(config.option), workload, nemesis)
+    if (reason := config.stash.get(_NO_REAL_WORLD, None)) is not None:
         record.skipped[f"world {REAL_WORLD}"] = f"simulated instead: {reason}"
-    if request.node is request.session.items[0]:
-        _start_background_run(config, request.session.items)
-    background = config.stash.get(_BACKGROUND, None) if request.node is request.session.items[-1] else None
-    return PromiseTestRun(config, record, test, request.node.user_properties, background)
+    return record
 
 
-def _start_background_run(config: pytest.Config, items: Sequence[pytest.Item]) -> None:
-    """Start the last test's run now, if it can overlap with the others."""
-    from splitbrain.harness.suite.background import BackgroundRun, can_overlap_runs
+def _plan_overlapping_runs(config: pytest.Config, items: Sequence[Any]) -> OverlappingRuns | None:
+    """Give the runs of all tests to a pool, if they can overlap."""
+    from splitbrain.harness.suite.job import RunJob
+    from splitbrain.harness.suite.overlap import OverlappingRuns, create_pool
 
-    last = items[-1]
-    if not can_overlap_runs(config, items) or not isinstance(last, pytest.Function):
-        return
-    pair: Any = last.callspec.params[FIXTURE]
-    record = resolve.build_test_record(config.option, *pair)
-    with suppress(OSError):  # the run then has its turn like the others
-        root = Path(read_options(config.option).store)
-        run = config.stash[_BACKGROUND] = BackgroundRun(record, root, is_brief=config.option.verbose < 1)
-        config.add_cleanup(run.close)
+    if (pool := create_pool(config, items)) is None:
+        return None
+    records = (_build_record(config, *item.callspec.params[FIXTURE]) for item in items)
+    promised = (record for record in records if assembly.build_test(record).promise is not None)
+    jobs = [RunJob(record, read_options(config.option), config.option.verbose < 1) for record in promised]
+    runs = OverlappingRuns(pool, jobs)
+    config.add_cleanup(runs.close)
+    return runs
 
 
 # --- A scripted test -------------------------------------------------------------------------------------

@@ -7,7 +7,7 @@ verdicts, the report, the scenario and the index, if it wants them.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, replace
 from functools import partial
@@ -71,6 +71,8 @@ class Watchers:
     """Called at that violation, while the cluster is still up."""
     crowding: CpuLoadMonitor | None = None
     """Measures the load, so that a timeout on a saturated machine is not blamed on the system."""
+    on_failure: Callable[[str], None] | None = None
+    """If set, it gets a follower's violation or a crash, and the run then goes on to its final reads."""
 
 
 @dataclass(kw_only=True)
@@ -193,6 +195,7 @@ def _run_cluster(run: Run, directory: Path, phases: PhaseRecorder, watchers: Wat
             followers=watchers.followers,
             inspect=watchers.inspect,
             crowding=watchers.crowding,
+            on_failure=watchers.on_failure,
         )
     except asyncio.CancelledError:
         raise KeyboardInterrupt from None

@@ -13,6 +13,7 @@ from typing import Any
 from splitbrain.checkers.evidence.detection import FailureOutlastsBound
 from splitbrain.checkers.evidence.requirement import Requirement
 from splitbrain.checkers.membership.gossip import Gossip as GossipChecker
+from splitbrain.checkers.membership.live import LiveViews
 from splitbrain.checkers.membership.pools import MEMBERS, WAN_MEMBERS, GossipPool
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
@@ -59,6 +60,14 @@ class Gossip(Workload):
     def get_seconds_to_run_after_heal(self, test: Test) -> float:
         # The convergence bound, plus a second to observe the result.
         return max(pool.converge for pool in _list_pools(test)) + 1.0
+
+    def create_reaction_watch(self, test: Test) -> LiveViews | None:
+        """Let the views end the waits, if the time limit has no room for the bounds of the only pool."""
+        if test.system.membership_bounds(test.options) is None:
+            return None  # `open` reports it
+        pool, *others = _list_pools(test)
+        has_room = test.is_simulated or test.time_limit >= pool.detect + pool.converge
+        return None if has_room or others else LiveViews(pool)
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         if _require_membership_bounds(test).wan is not None:

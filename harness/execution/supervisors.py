@@ -7,6 +7,7 @@ import shlex
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple, TextIO
 
@@ -20,6 +21,7 @@ from splitbrain.harness.run.progress import ProgressDisplay
 from splitbrain.harness.runner import Run, Supervisor, Watchers
 from splitbrain.harness.secrecy import HidingStream
 from splitbrain.harness.store import Results, TestRecord
+from splitbrain.harness.terminal import make_printable
 from splitbrain.harness.test import get_online_checkers
 from splitbrain.harness.workers.dask_counts import SharedCounts
 from splitbrain.harness.worlds import Cluster, ConfigurableWorld
@@ -45,6 +47,8 @@ class TerminalSupervisor(Supervisor):
     """Whether the run is one of a number of parallel jobs that the user has chosen."""
     is_brief: bool = field(default=False, kw_only=True)
     """Whether to leave most lines of progress out of an output that is not a terminal."""
+    notes_overtime: bool = field(default=True, kw_only=True)
+    """Whether to say so when the run goes past its time limit."""
     read_known_failures: Callable[[], Sequence[str]] = field(default=tuple, kw_only=True)
     """Returns the symptoms and signs of the failures that the run's hunt has found by now."""
     read_known_losses: Callable[[], Mapping[str, int]] = field(default=dict, kw_only=True)
@@ -61,16 +65,30 @@ class TerminalSupervisor(Supervisor):
     """Compares a run with the project's kept failures, so that crash images can go past the open ones."""
     deadline: float = field(default=math.inf, kw_only=True)
     """The end of a night's budget, by `time.monotonic`."""
+    ends_at_failure: bool = field(default=False, kw_only=True)
+    """Whether a certain failure is printed when it is seen, and its run goes on only to the final reads."""
+    _has_announced: bool = field(default=False, init=False)
 
     def __post_init__(self) -> None:
         self.terminal = HidingStream.wrap(self.terminal)
 
+    def announce_failure(self, name: str, reason: str) -> None:
+        """Print the first sign of a run's failure, long before its report."""
+        if not self._has_announced:
+            self._has_announced = True
+            line = make_printable(f"{name} has failed: {reason.strip().splitlines()[0]}")
+            print(line, file=self.terminal, flush=True)
+
     @contextmanager
     def watch_run(self, run: Run, directory: Path) -> Iterator[Watchers]:
         progress = ProgressDisplay(run.test.name, run.test.nemesis.marks, self.terminal, self.is_brief)
+        progress.notes_overtime = self.notes_overtime
         if isinstance(run.world, ConfigurableWorld):
             run.world.tell = progress.print_line
-        followers = get_online_checkers(run.test) if self.stop_on_violation else ()
+        # The simulator's invariants stop a run anyway, and its seed must repeat it under any command.
+        ends_early = self.ends_at_failure and not (self.stop_on_violation or run.test.is_simulated)
+        on_failure = partial(self.announce_failure, run.test.name) if ends_early else None
+        followers = get_online_checkers(run.test) if self.stop_on_violation or ends_early else ()
         crowding = None if self.create_load_monitor is None else self.create_load_monitor()
 
         async def pause_at_violation(broken: str, cluster: Cluster) -> None:
@@ -79,7 +97,7 @@ class TerminalSupervisor(Supervisor):
 
         try:
             with progress.show_status_line():
-                yield Watchers(progress, followers, pause_at_violation, crowding)
+                yield Watchers(progress, followers, pause_at_violation, crowding, on_failure)
         except KeyboardInterrupt:
             history = directory / "history.jsonl"
             if history.exists() and history.stat().st_size:
@@ -91,7 +109,7 @@ class TerminalSupervisor(Supervisor):
             raise
         finally:
             for one in followers:
-                if one.gave_up is not None:
+                if one.gave_up is not None and self.stop_on_violation:
                     progress.print_line(f"{one.name} stopped checking during the run: {one.gave_up}")
 
     def watch_checkers(self, run: Run) -> AbstractContextManager[None]:

@@ -20,7 +20,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Awaitable, Callable, Hashable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Protocol, runtime_checkable
 
 import msgspec
@@ -70,6 +70,8 @@ class Turn:
     """How long each start lasts if no takeover ends it sooner or later."""
     min_seconds: float = 0.0
     awaits_takeover: bool = True
+    ends_when_noticed: bool = False
+    """Whether `min_seconds` is only the time that a failure detector may take."""
     not_before_ns: int = 0
     quiet_seconds: float = 0.0
     """The time from the recovery to its start."""
@@ -221,6 +223,10 @@ class FaultCycle:
         """Keep a fault until it is felt. Return the wait for a takeover, if there was one."""
         test, fault = self._test, turn.series.fault
         loss = Loss.assess(test, turn.kind, record, leader, fault)
+        if turn.ends_when_noticed and (reaction := self._driver.reaction):
+            end_ns = begin_ns + nanoseconds(turn.min_seconds)
+            if await self.wait(end_ns, lambda: reaction.has_noticed(record.cut or ())):
+                turn = replace(turn, min_seconds=0.0)
         if not (fault.until or (turn.awaits_takeover and loss.is_awaited)):
             await self.wait(begin_ns + nanoseconds(max(turn.seconds, turn.min_seconds)))
             return None
@@ -339,4 +345,5 @@ class FaultCycle:
 
     def _must_end(self) -> bool:
         driver = self._driver
-        return self._source is None or driver.problems.must_stop() or driver.interpreter.has_unusable_client
+        has_ended = self._source is None or driver.has_failed or driver.problems.must_stop()
+        return has_ended or driver.interpreter.has_unusable_client

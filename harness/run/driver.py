@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Collection
+from typing import Protocol
 
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Generator, GeneratorError, Source
@@ -17,6 +18,19 @@ _LATEST_MAX = 1000
 
 class StoppedAtViolation(Exception):
     """An exception that stops the run at a violation, and leaves the cluster untouched for inspection."""
+
+
+class ReactionWatch(Protocol):
+    """What a passive workload has seen of the system's reaction. It ends waits before their bounds."""
+
+    has_seen_detection: bool
+    """Whether `has_noticed` has ever been true."""
+
+    def record(self, event: Op) -> None: ...
+
+    def has_noticed(self, cut: Collection[tuple[str, str]]) -> bool: ...
+
+    def has_settled(self, healed_ns: int) -> bool: ...
 
 
 class PhaseDriver:
@@ -44,6 +58,9 @@ class PhaseDriver:
         """The last completions."""
         self.latest_began_ns: deque[int] = deque(maxlen=_LATEST_MAX)
         """When the operation of each of those began."""
+        self.reaction: ReactionWatch | None = None
+        self.has_failed = False
+        """Whether a failure is certain, so that no wait can change the outcome."""
         self._on_phase = on_phase
         self._is_abandoned = False
 

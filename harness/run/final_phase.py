@@ -87,7 +87,8 @@ async def run_final_phase(
     """
     driver.begin_phase("final")
     began_ns = driver.now()
-    if (has_recovered or accepts_some_writes(test, driver)) and test.resumption is None:
+    may_revisit = test.resumption is None and not driver.has_failed
+    if may_revisit and (has_recovered or accepts_some_writes(test, driver)):
         await revisit_old_data(test, driver)
     running = {node for node in test.options.client_nodes if cluster.is_process_running(node)}
     if test.choose_extra_reads:
@@ -216,7 +217,7 @@ async def _run_final_operations(
 ) -> bool:
     """Perform the operations, until `on_completion` returns True. Return whether it has."""
     is_done = False
-    unserved = driver.problems.has_kind("recovery")
+    unserved = driver.problems.has_kind("recovery") or driver.has_failed
     # A node that has not recovered in time is asked once more, and not for long.
     seconds = min(FINAL_TIMEOUT, 2 * test.operation_timeout) if unserved else FINAL_TIMEOUT
     if isinstance(test.workload, HasLongFinalPhase) and not unserved:

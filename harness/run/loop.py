@@ -156,17 +156,19 @@ async def run(
     followers: Sequence[OnlineChecker] = (),
     inspect: Inspect | None = None,
     crowding: CpuLoadMonitor | None = None,
+    on_failure: Callable[[str], None] | None = None,
 ) -> RunLoopResult:
     """Run the test, and write `history.jsonl` and `nodes/` into the existing `directory`.
 
     `followers` are online checkers, which see each event as it happens. `inspect` is called after a
     violation, while the cluster is still up. `crowding` extends some timeouts if the CPUs are saturated.
+    With `on_failure`, a follower's violation or a crash is passed to it, and only ends the faults.
 
     Most failures become `RunLoopResult.problems`. Raises `harness.run.recorder.UnwritableHistory` if the
     history cannot be written, and asyncio.CancelledError after Ctrl-C during the set-up or a second Ctrl-C
     later. The world is shut down in any case.
     """
-    return await _TestRunner(test, world, directory, observer, followers, inspect, crowding).run()
+    return await _TestRunner(test, world, directory, observer, followers, inspect, crowding, on_failure).run()
 
 
 def run_synchronously(
@@ -178,12 +180,22 @@ def run_synchronously(
     followers: Sequence[OnlineChecker] = (),
     inspect: Inspect | None = None,
     crowding: CpuLoadMonitor | None = None,
+    on_failure: Callable[[str], None] | None = None,
 ) -> Sequence[Problem]:
     """Run the test synchronously on the world's event loop, and return the run's problems.
 
     A WorldError is returned as a problem instead of being raised.
     """
-    running = run(test, world, directory, observer, followers=followers, inspect=inspect, crowding=crowding)
+    running = run(
+        test,
+        world,
+        directory,
+        observer,
+        followers=followers,
+        inspect=inspect,
+        crowding=crowding,
+        on_failure=on_failure,
+    )
     try:
         return world.run(running).problems
     except WorldError as error:
@@ -233,7 +245,9 @@ class _TestRunner:
         followers: Sequence[OnlineChecker],
         inspect: Inspect | None,
         crowding: CpuLoadMonitor | None,
+        on_failure: Callable[[str], None] | None,
     ) -> None:
+        self.on_failure = on_failure
         self.crowding = crowding
         self.test = test
         self.world = world
@@ -558,9 +572,18 @@ class _TestRunner:
             if violation is not None:
                 self.followers = ()
                 message, name = f"event {violation.event}: {violation.summary}", violation.kind.capitalize()
-                self.problems.add("violation", message, code="anomaly", node=event.node, detail=name)
-                self._stop_at_violation()
+                if not self._end_at_failure(violation.summary):
+                    self.problems.add("violation", message, code="anomaly", node=event.node, detail=name)
+                    self._stop_at_violation()
                 return
+
+    def _end_at_failure(self, reason: str) -> bool:
+        """Report a certain failure, and end the faults. Return False if the caller has not asked for that."""
+        if self.on_failure is None or self.phases is None:
+            return False
+        self.on_failure(reason)
+        self.phases.end_at_failure()
+        return True
 
     def _on_violation(self, what: str) -> None:
         if isinstance(what, InvariantReport):
@@ -583,6 +606,8 @@ class _TestRunner:
         if not exit_.expected:  # the crash gets its name now
             self.collector.update(cluster)
         self.exits.record_exit(cluster, exit_, 0.0 if self.phase == "setup" else recorder.now() / 1e9)
+        if not (exit_.expected or exit_.lost or is_running_or_restarting(cluster, exit_.node)):
+            self._end_at_failure(f"{exit_.node} has crashed.")
         is_final = self.test.resumption and not (
             exit_.expected
             or is_running_or_restarting(cluster, exit_.node)

@@ -19,7 +19,7 @@ from splitbrain.harness.run.client_restarts import ClientRestarts
 from splitbrain.harness.run.continuation import Continuation, ContinuationPhase
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.cycle import Ended, FaultCycle, HasBackgroundWork
-from splitbrain.harness.run.driver import PhaseDriver
+from splitbrain.harness.run.driver import PhaseDriver, ReactionWatch
 from splitbrain.harness.run.evidence import (
     extend_baseline,
     keep_completion,
@@ -50,6 +50,9 @@ from splitbrain.harness.worlds.fast_loop import convert_real_to_loop_seconds, sp
 NEMESIS_TIMEOUT = 60.0
 """Seconds after which a fault counts as not injected."""
 
+_SERVICE_SECONDS_AFTER_FAILURE = 3.0
+"""How long a failed run waits for the system to serve again, so that its final reads can show a loss."""
+
 CLIENTS_STREAM = "clients"
 """The name of the workload's random stream."""
 
@@ -66,6 +69,13 @@ class ObservesFaults(Protocol):
     """A workload that also reads during the main phase, outside its rate and its bursts."""
 
     def build_observations(self, test: Test) -> gen.Source: ...
+
+
+@runtime_checkable
+class WatchesReaction(Protocol):
+    """A passive workload that can tell during the run how the system has reacted."""
+
+    def create_reaction_watch(self, test: Test) -> ReactionWatch | None: ...
 
 
 @runtime_checkable
@@ -131,6 +141,8 @@ class PhaseRunner:
             on_injection_failure=self._stop_on_failed_injection,
         )
         self.driver = PhaseDriver(interpreter, recorder, problems, on_phase)
+        if isinstance(test.workload, WatchesReaction) and test.script is None and test.resumption is None:
+            self.driver.reaction = test.workload.create_reaction_watch(test)
         self._restarts = ClientRestarts(test, cluster, self.driver)
         self._unfamiliar = lateness.UnfamiliarResponses()
         self.environment = environment = Environment(
@@ -216,6 +228,8 @@ class PhaseRunner:
         if self._has_cycles:
             service = self._service
             (service.record_nemesis_event if event.process == NEMESIS else service.record_client_event)(event)
+        if self.driver.reaction is not None:
+            self.driver.reaction.record(event)
         if event.type == "invoke":
             return
         if self._interactive is not None and event.key is not None:
@@ -248,6 +262,12 @@ class PhaseRunner:
         """Start no more operations in the current phase. This is ignored while faults are being healed."""
         if not self.healing:
             self.driver.interpreter.stop()
+
+    def end_at_failure(self) -> None:
+        """Inject no further fault, and shorten the waits that are left."""
+        self.driver.has_failed = True
+        if self.driver.phase != "final":
+            self.stop()
 
     async def _run_all_phases(self) -> None:
         test, script, problems = self.test, self.test.script, self.problems
@@ -454,6 +474,12 @@ class PhaseRunner:
         aftermath.report_nodes_left_stopped(self.cluster, self.problems, self.left_out)
         if self.problems.is_fatal():
             return None
+        if self.driver.has_failed:
+            self.driver.begin_phase("recovery")
+            deadline_ns = self.driver.now() + gen.nanoseconds(_SERVICE_SECONDS_AFTER_FAILURE)
+            return await self.driver.run_generator(
+                clients, deadline=deadline_ns, stop_when=lambda _: self._service.is_serving_as_before()
+            )
         since_ns = self.injector.find_fault_free_time_ns()
         states = list_cluster_fault_states(self.injector.build_history())
         phase = RecoveryPhase(
@@ -489,15 +515,14 @@ class PhaseRunner:
         bound = convert_real_to_loop_seconds(find_longest_recovery(self.test.system, options)[0])
         if self.crowding is not None:
             self.crowding.start_measuring_load()
-        waited, is_known = 0.0, DIVERGED in self.test.known_symptoms
+        waited, is_known = 0.0, DIVERGED in self.test.known_symptoms or self.driver.has_failed
         while True:
             value = await replicas.compare_replicas(
                 system, self.cluster, options, bound, self.problems.add_harness_bug, is_known=is_known
             )
             waited = value["waited"] = round(waited + value["waited"], 3)
-            if not (
-                value["differences"] and self.crowding is not None and self.crowding.should_extend_timeout()
-            ):
+            is_open = value["differences"] and not self.driver.has_failed
+            if not (is_open and self.crowding is not None and self.crowding.should_extend_timeout()):
                 return value
 
     def _stop_on_failed_injection(self, message: str) -> None:

@@ -45,7 +45,8 @@ class ProgressDisplay:
         self._console = Console(file=file, highlight=False)
         self._counts = {"ok": 0, "fail": 0, "info": 0}
         self._phase = "setup"
-        self._is_in_overtime = False
+        self.notes_overtime = True
+        """Whether the next overtime gets a line."""
         self._faults: dict[FaultId, str] = {}
         self._open: set[tuple[str, int | str | None]] = set()
         self._began = time.monotonic()
@@ -59,8 +60,8 @@ class ProgressDisplay:
                 "Stopping: healing the faults and checking the history so far. "
                 "Press Ctrl-C again to exit now."
             )
-        if name == "overtime" and not self._is_in_overtime:
-            self._is_in_overtime = True
+        if name == "overtime" and self.notes_overtime:
+            self.notes_overtime = False
             self.print_line(f"{self._name} goes on past its time limit, until each fault has had its result.")
         self._phase = _PHASES.get(name, name)
         self._print_status()

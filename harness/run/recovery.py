@@ -155,7 +155,7 @@ class RecoveryPhase:
         self._is_sparing = self._spares = self._spares and not is_relapse
         state: _State | None = self._run_clients if is_relapse else self._probe_quietly
         try:
-            while state is not None:
+            while state is not None and not self.driver.has_failed:
                 state = await state()
                 if self._clients is None or self.problems.is_fatal():
                     return None
@@ -422,6 +422,8 @@ class RecoveryPhase:
         return earliest_ns, observation_ns
 
     def _find_end_of_observation_ns(self) -> int:
+        if self.driver.reaction is not None and self.driver.reaction.has_settled(self._fault_free_ns):
+            return 0
         begin_ns = max(self._resumed_ns, self._settling.settled_ns or 0)
         return max(self._earliest_ns, begin_ns + self._observation_ns)
 

@@ -12,8 +12,8 @@ Rules
 3. A fault that has missed is tried again alone, unless the user has said when it starts.
 4. After a schedule with fixed times, a fault gets one more cycle if a restart may have hidden each of its
    recoveries. Schedules that overlap on purpose are exempt.
-5. A failure detector gets a fault that outlasts its bound, and a promise of availability those that
-   `harness.run.absences` lists.
+5. A failure detector gets a fault that outlasts its bound, unless the workload sees it react sooner. A
+   promise of availability gets the faults that `harness.run.absences` lists.
 6. The faults of a plan with `until` have one cycle each. An optional one is left out after a fault that
    lasted its whole `duration`.
 """
@@ -178,7 +178,8 @@ class TurnTaker:
                 for turn in itertools.islice(self._turns[series.name], 1):
                     await self._take(replace(turn, steps=turn.steps[:1], awaits_takeover=False))
         await self._retry_missed_faults()
-        if long_fault := evidence.choose_long_fault(self._test, self._injector.build_history()):
+        long_fault = evidence.choose_long_fault(self._test, self._injector.build_history())
+        if long_fault and not (self._driver.reaction and self._driver.reaction.has_seen_detection):
             await self._take(self._build_added_turn(*long_fault, awaits_takeover=False))
         await self._test_availability()
 
@@ -210,7 +211,9 @@ class TurnTaker:
             is_long = series.kind.isolates_nodes and not number
             long_seconds = self._test.long_fault_seconds * is_long
             steps = turn.steps[:1] if long_seconds else turn.steps
-            first = replace(turn, steps=steps, min_seconds=long_seconds, not_before_ns=aged_ns)
+            first = replace(
+                turn, steps=steps, min_seconds=long_seconds, not_before_ns=aged_ns, ends_when_noticed=is_long
+            )
             is_leaders_turn = _is_on_leader(turn) and (series.aims_at_leader or not number)
             if is_leaders_turn and (series.aims_at_leader or self._may_need_takeover(series)):
                 await self._hit_leader(first)

@@ -6,7 +6,6 @@ import shlex
 import sys
 from collections.abc import Sequence
 from contextlib import redirect_stdout, suppress
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TextIO, cast
 
@@ -15,15 +14,17 @@ from msgspec.structs import replace
 
 from splitbrain.harness import store
 from splitbrain.harness.faults.operations import SCRIPT
-from splitbrain.harness.options import read_options, resolve
+from splitbrain.harness.options import read_options
 from splitbrain.harness.records import node_files
 from splitbrain.harness.records.failure_kinds import format_title
 from splitbrain.harness.records.standings import KeptRecord
+from splitbrain.harness.secrecy import note_secrets
 from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.store.chosen_load import adopt_chosen_load
 from splitbrain.harness.store.commands import format_short_command
 from splitbrain.harness.store.coverage import format_coverage_lines, format_hint, format_log_findings
 from splitbrain.harness.store.fallback import format_fallback_notices
+from splitbrain.harness.store.redaction import list_option_secrets
 from splitbrain.harness.suite import BRIEF, DIRECTORY
 from splitbrain.harness.suite.gate import describe_standings, read_gate_or_exit
 from splitbrain.harness.suite.starts import record_start, skip_if_start_has_failed
@@ -33,7 +34,7 @@ from splitbrain.harness.workers.interrupts import stop_on_sigterm
 
 if TYPE_CHECKING:
     from splitbrain.harness.campaigns.night.gate import Gate
-    from splitbrain.harness.suite.background import BackgroundRun
+    from splitbrain.harness.suite.overlap import OverlappingRuns
     from splitbrain.harness.test import Test
 
 OUTCOME = "splitbrain"
@@ -72,10 +73,10 @@ class PromiseTestRun:
         record: TestRecord,
         test: Test,
         properties: list[tuple[str, object]],
-        background: BackgroundRun | None = None,
+        overlap: OverlappingRuns | None = None,
     ) -> None:
-        self._background = background
-        """This run, if it has already started in another process."""
+        self._overlap = overlap
+        """The session's runs, if workers perform them."""
         self._config = config
         self._properties = properties
         """The test's user properties. pytest-xdist sends them to the controller with the report."""
@@ -92,7 +93,7 @@ class PromiseTestRun:
         from splitbrain.harness.report.formatting import OUTCOME_NAMES
         from splitbrain.harness.run.recorder import UnwritableHistory
 
-        if self._background is None:
+        if self._overlap is None or not self._overlap.has_started(self._record.name):
             skip_if_start_has_failed(self._config, self._test)
         try:
             with stop_on_sigterm():
@@ -131,25 +132,24 @@ class PromiseTestRun:
         with capture.global_and_fixture_disabled(), redirect_stdout(cast("TextIO", _OnNewLine(sys.stdout))):
             # Release stdin too: a cluster that is kept for inspection waits for Enter.
             capture.suspend_global_capture(in_=True)
-            finished = None if self._background is None else self._background.follow(sys.stdout)
-            if self._background is not None and finished is None:
-                sys.stdout.write(f"{self._record.name} had no result in the background. Repeating it.\n")
+            # A worker hides the secrets in its own output, and this process must hide them in pytest's.
+            note_secrets(list_option_secrets(self._test.options) if self._overlap else ())
+            finished = self._overlap and self._overlap.follow(self._record.name, sys.stdout)
+            if self._overlap is not None and finished is None:
+                sys.stdout.write(f"{self._record.name} had no result in its worker. Repeating it.\n")
             directory, results = finished or self._run_in_store(self._record, self._test, gate)
             if results.is_open and not _is_interrupted(results):
                 directory, results = self._look_past_open_failure(directory, results, gate)
-            index.update_or_print_error(directory.parents[1], sys.stdout)
+            # After a pass, the session goes on to another run, which updates the index for both.
+            if not (finished and self._overlap and self._overlap.has_runs() and results.outcome == "valid"):
+                index.update_or_print_error(directory.parents[1], sys.stdout)
             return directory, results
 
     def _run_in_store(self, record: TestRecord, test: Test, gate: Gate) -> tuple[Path, Results]:
-        from splitbrain.harness.execution import Destination, TestSupervisor, run_in_store
-        from splitbrain.harness.runner import Run
+        from splitbrain.harness.suite.job import RunJob
 
-        options = read_options(self._config.option)
-        supervisor = TestSupervisor(sys.stdout, record.stop_on_violation)
-        supervisor.is_brief = self._config.option.verbose < 1
-        supervisor.list_standings = gate.list_standings if gate.kept else None
-        destination = Destination(Path(options.store), review=partial(gate.review, record))
-        return run_in_store(Run(record, test, resolve.build_world(options)), destination, supervisor)
+        job = RunJob(record, read_options(self._config.option), self._config.option.verbose < 1)
+        return job.perform(test, gate)
 
     def _look_past_open_failure(self, directory: Path, results: Results, gate: Gate) -> tuple[Path, Results]:
         """Perform the reruns that an open failure calls for, and return the run that decides the test."""

@@ -2,16 +2,19 @@
 
 import shutil
 import sys
+import textwrap
 from pathlib import Path
 from typing import Any
 
+from splitbrain.harness.options import read_options
 from splitbrain.harness.report.formatting import KNOWN_FAILURE, OUTCOME_NAMES
 from splitbrain.harness.store import FAILED, KEPT, location, ownership
-from splitbrain.harness.suite import BRIEF, CLUSTERS
+from splitbrain.harness.suite import BRIEF, CLUSTERS, main_job
 from splitbrain.harness.suite.run import FALLBACK, OUTCOME
 from splitbrain.harness.terminal import indent_line, make_printable
 
 _COLOURS = {"valid": "green", "allowed": "cyan", "open": "cyan", "unknown": "yellow"}
+_ROW_LENGTH = 98
 
 
 def shorten_failures(terminal: Any) -> None:
@@ -20,6 +23,14 @@ def shorten_failures(terminal: Any) -> None:
         crash = getattr(report.longrepr, "reprcrash", None)
         if crash and hasattr(report, BRIEF) and terminal.config.option.tbstyle != "no":
             crash.message = crash.message.partition("\n")[0]
+
+
+def _fit_row(line: str) -> str:
+    """Shorten a line to one row, if possible at the end of a sentence. The report has all of it."""
+    if len(line) <= _ROW_LENGTH:
+        return line
+    start = textwrap.shorten(line, _ROW_LENGTH - 2, placeholder="")
+    return f"{start[: start.rfind('. ') + 1] or start} …"
 
 
 def write_summary(terminal: Any, exit_code: int) -> None:
@@ -44,9 +55,12 @@ def write_summary(terminal: Any, exit_code: int) -> None:
     terminal.section("splitbrain")
     width = max(len(name) for name, *_ in [*runs, *skipped])
     columns = shutil.get_terminal_size().columns if sys.stdout.isatty() else None
+    must_fit_screen = len(runs) > 3 and main_job.is_main_job(read_options(terminal.config.option))
     for (name, outcome, (totals, *lines)), brief in zip(runs, briefs, strict=True):
         if terminal.verbosity < 1:
             lines = [*(line for line in lines if line not in brief["details"]), brief["faults"]]
+            if must_fit_screen and outcome == "valid":
+                lines = [_fit_row(lines[0]), *lines[1:-1], _fit_row(lines[-1])]
         terminal.write(f"{name:<{width}}  ")
         terminal.write(OUTCOME_NAMES.get(outcome, KNOWN_FAILURE), **{_COLOURS.get(outcome, "red"): True})
         terminal.write_line(f"  {brief['report'] if terminal.verbosity < 1 else totals}")

@@ -93,10 +93,9 @@ def test_ctrl_c_heals_collects_logs_and_writes_the_report(start_suite: Start, tm
 @pytest.mark.skipif(count_usable_cores() < 2, reason="runs overlap only on several cores")
 @pytest.mark.parametrize("how", [signal.SIGINT, pytest.param(signal.SIGKILL, marks=pytest.mark.nightly)])
 def test_the_gossip_run_overlaps_with_the_first_run_and_ends_with_the_session(start_suite, tmp_path, how):
-    run = start_suite("--nemesis=partition")
+    run = start_suite("--nemesis=partition", "--workload=register,gossip", "--time-limit=600", "--nodes=3")
     await_events(tmp_path, "gossip-partition", 10)
     await_events(tmp_path, "register-partition", 10)
-    assert not (tmp_path / "set-partition").exists()
     os.killpg(run.pid, how)
     output, _ = run.communicate(timeout=90)
     deadline = time.monotonic() + 10

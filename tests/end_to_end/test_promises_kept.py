@@ -1,6 +1,6 @@
 """What is promised is kept, and found kept, under every fault: on proconsul, and on etcd, a foreigner.
 
-CI has each workload under partitions, here or by the README's own command (register, set, gossip),
+CI has each workload under partitions, here or by the README's own command (`suite.main_job`),
 and a kill. The other faults are nightly, and other workloads of etcd than its transactions.
 """
 

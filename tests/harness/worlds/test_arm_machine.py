@@ -40,4 +40,5 @@ def test_the_tests_of_system_calls_pass(run):
 def test_the_main_job_passes_on_real_processes(run):
     # The machine has one processor, which is several times slower than a real one.
     output = run("pytest harness/ --nemesis=partition --world=netns --rate=20 --op-timeout=15")
-    assert re.findall(r"^(\w+)-partition +valid ", output, re.MULTILINE) == ["register", "set", "gossip"]
+    passed = re.findall(r"^(\w+)-partition +valid ", output, re.MULTILINE)
+    assert passed == ["register", "set", "append", "session", "gossip"]

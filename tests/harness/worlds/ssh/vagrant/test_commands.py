@@ -54,7 +54,7 @@ def test_the_main_job_passes_between_up_and_destroy(tmp_path):
         check=True,
     )
 
-    for workload in ("register", "set", "gossip"):
+    for workload in ("register", "set", "append", "session", "gossip"):
         run = tmp_path / "store" / f"{workload}-partition" / "latest"
         assert json.loads((run / "test.json").read_text())["world"] == "ssh"
         assert json.loads((run / "verdicts.json").read_text())["outcome"] == "valid"

@@ -1,0 +1,85 @@
+"""One run of a pytest session, which the session's own process or a worker performs."""
+
+from __future__ import annotations
+
+import importlib
+import sys
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+
+from splitbrain.harness import assembly, execution, store
+from splitbrain.harness.campaigns.night.gate import Gate, read_kept_records
+from splitbrain.harness.history import History
+from splitbrain.harness.options import REAL_WORLD, RunOptions, resolve
+from splitbrain.harness.report import pages
+from splitbrain.harness.run.crowding import CpuLoadMonitor
+from splitbrain.harness.run.recorder import UnwritableHistory
+from splitbrain.harness.runner import Run
+from splitbrain.harness.store import Results, TestRecord
+from splitbrain.harness.store.signatures import DIVERGED
+from splitbrain.harness.suite import main_job
+from splitbrain.harness.test import Test
+from splitbrain.harness.workers.import_path import restore_user_pythonpath
+from splitbrain.harness.workers.pool import Job
+
+
+class RunJob(Job[Path]):
+    """A run with its session's options. Its update is the run's directory."""
+
+    record: TestRecord
+    options: RunOptions
+    is_brief: bool
+
+    def run(self, send_update: Callable[[Path], None]) -> None:
+        sys.stdout.reconfigure(line_buffering=True)  # type: ignore[union-attr]
+        gate = Gate(read_kept_records([self.record.system]))
+        try:
+            self.perform(assembly.build_test(self.record), gate, began=send_update, is_overlapping=True)
+        except (execution.MissingDependency, store.StoreError, UnwritableHistory) as error:
+            sys.stdout.write(f"{error}\n")
+
+    def perform(
+        self,
+        test: Test,
+        gate: Gate,
+        *,
+        began: Callable[[Path], None] = lambda directory: None,
+        is_overlapping: bool = False,
+    ) -> tuple[Path, Results]:
+        """Perform the run in this process."""
+        record = self.record
+        supervisor = execution.TestSupervisor(sys.stdout, record.stop_on_violation)
+        supervisor.is_brief = self.is_brief
+        supervisor.notes_overtime = not (self.is_brief and main_job.is_main_job(self.options))
+        supervisor.list_standings = gate.list_standings if gate.kept else None
+        if is_overlapping and not test.is_simulated:
+            supervisor.create_load_monitor = CpuLoadMonitor
+        # An open failure is no failure of the test, and a run must go on to find the others.
+        supervisor.ends_at_failure = main_job.is_main_job(self.options) and not gate.kept
+        if supervisor.ends_at_failure:  # two values at one version need no long wait to be certain
+            test = replace(test, known_symptoms=frozenset({DIVERGED}))
+
+        def review(history: History, results: Results) -> bool:
+            if supervisor.ends_at_failure and results.outcome in store.FAILED:
+                supervisor.announce_failure(record.name, results.summary)
+            return gate.review(record, history, results)
+
+        destination = execution.Destination(Path(self.options.store), began, review=review)
+        run = Run(record, test, resolve.build_world(self.options))
+        return execution.run_in_store(run, destination, supervisor)
+
+
+def preload_modules(job: RunJob) -> None:
+    """Do once what every worker would do before and after its run."""
+    restore_user_pythonpath()  # the nodes inherit the environment of the hubs' server
+    if main_job.has_full_load(job.options) and job.record.world == REAL_WORLD:
+        from splitbrain.harness.worlds.netns.cluster import start_hub_server
+
+        start_hub_server()
+    for name in ("report.run_page", "report.issue"):
+        importlib.import_module(f"splitbrain.harness.{name}")
+    assembly.build_checkers(assembly.build_test(job.record))
+    pages.compile_report_templates()
+    if job.record.world == REAL_WORLD:
+        resolve.build_world(job.options).find_setup_problem()  # the result of the probe is cached

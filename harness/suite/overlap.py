@@ -1,0 +1,163 @@
+"""Performs the runs of a pytest session in a pool of workers, as many at a time as the machine has room for.
+
+Rules
+-----
+1. Only the built-in tests of built-in systems overlap. A user's test may prepare something before its run,
+   and a user's program may need a port or a file for itself.
+2. The workers' lines are shown as they come, whichever test pytest has reached.
+3. No worker outlives the session. If the session ends early, the runs are stopped as by Ctrl-C.
+4. A worker that stalls makes its run `unknown`.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Sequence
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import TextIO
+
+import pytest
+from rich.console import Console
+from rich.live import Live
+from rich.text import Text
+
+from splitbrain.harness import registry, store
+from splitbrain.harness.options import read_options, resolve
+from splitbrain.harness.store import Results
+from splitbrain.harness.suite import main_job
+from splitbrain.harness.suite.job import RunJob, preload_modules
+from splitbrain.harness.workers import capacity
+from splitbrain.harness.workers.local import LocalPool
+from splitbrain.harness.workers.pool import JobGroup, JobResult, Stall
+from splitbrain.harness.worlds.catalogue import get_world_traits
+from splitbrain.harness.worlds.guarded import open_guarded_directory
+
+_POLL_SECONDS = 0.1
+_MAIN_JOB_RUNS_PER_CORE = 3
+"""One of its runs takes whatever processor time is left, so the measured load would admit no other."""
+
+
+def create_pool(config: pytest.Config, items: Sequence[pytest.Item]) -> LocalPool | None:
+    """Return the pool for the session's runs, or None if they must run one at a time."""
+    options, suite = read_options(config.option), Path(__file__).resolve().parents[1] / "test_promises.py"
+    traits = get_world_traits(options.world)
+    is_built_in = options.system in registry.SYSTEMS and ":" not in options.world + (options.workload or "")
+    is_attended = options.stop_on_violation or config.option.usepdb or config.option.trace
+    if (
+        len(items) < 2
+        or sys.platform != "linux"
+        or not (is_built_in and all(item.path.resolve() == suite for item in items))
+        or not (traits.has_processes or traits.is_simulated)  # a worker's start would take longer
+        or traits.uses_other_machines
+        or is_attended
+        or hasattr(config, "workerinput")
+        or config.option.setuponly
+        or options.share
+        or resolve.list_occupied_hosts(options)
+    ):
+        return None
+    per_core = _MAIN_JOB_RUNS_PER_CORE if main_job.has_full_load(options) else 1
+    jobs = capacity.count_parallel_runs(per_core)
+    if jobs == 1:
+        return None
+    return LocalPool(jobs, most=len(items) if traits.is_local else 0, preload=preload_modules)
+
+
+class OverlappingRuns:
+    """The runs of one session. They start in order, while the session waits for one of them."""
+
+    def __init__(self, pool: LocalPool, jobs: Sequence[RunJob]) -> None:
+        self._pool, self._group = pool, JobGroup[RunJob](pool)
+        self._waiting = [*jobs]
+        self._ended: list[JobResult[RunJob]] = []
+        self._cleanup = ExitStack()
+        self._directory = Path(self._cleanup.enter_context(open_guarded_directory()))
+        self._outputs: list[TextIO] = []
+        self._is_interrupted = False
+
+    def has_started(self, name: str) -> bool:
+        return any(one.job.record.name == name for one in (*self._group.running.values(), *self._ended))
+
+    def has_runs(self) -> bool:
+        """Return whether a run has started that the session has yet to follow."""
+        return bool(self._group.running or self._ended) and not self._is_interrupted
+
+    def follow(self, name: str, terminal: TextIO) -> tuple[Path, Results] | None:
+        """Copy the workers' output to `terminal` until this run ends, and return its directory and results.
+
+        Return None if it ended before the first operation, so that it can be repeated. If it ended later
+        without results, raise StoreError, because a repetition could hide a violation. Raises
+        KeyboardInterrupt if Ctrl-C ended it without results.
+        """
+        console = Console(file=terminal, highlight=False)
+        with ExitStack() as stack:
+            status = Live(console=console, auto_refresh=False, transient=True, redirect_stdout=False)
+            if console.is_terminal:
+                stack.enter_context(status)
+            while self._is_pending(name):
+                try:
+                    self._start_runs()
+                    self._ended += self._group.wait(_POLL_SECONDS)
+                    for output in self._outputs:
+                        console.out(output.read(), end="")
+                    if console.is_terminal:
+                        status.update(self._render_status(), refresh=True)
+                except KeyboardInterrupt:
+                    self._interrupt()
+        ended = next((one for one in self._ended if one.job.record.name == name), None)
+        self._ended = [one for one in self._ended if one is not ended]
+        return self._read_results(ended)
+
+    def close(self) -> None:
+        """Stop the runs that have not ended, and wait until they have healed their faults."""
+        with self._cleanup, suppress(KeyboardInterrupt):
+            try:
+                if not self._is_interrupted:
+                    self._interrupt()
+                while self._group.running:
+                    self._group.wait()
+            finally:
+                self._group.close()
+
+    def _is_pending(self, name: str) -> bool:
+        jobs = (*self._waiting, *(one.job for one in self._group.running.values()))
+        return any(job.record.name == name for job in jobs)
+
+    def _start_runs(self) -> None:
+        while self._waiting and len(self._group.running) < self._pool.get_concurrency_limit():
+            job, output = self._waiting.pop(0), self._directory / str(len(self._outputs))
+            with suppress(OSError):  # the session then performs the run itself
+                self._outputs.append(self._cleanup.enter_context(output.open("w+", errors="replace")))
+                self._group.start(job, output)
+
+    def _render_status(self) -> Text:
+        names = (one.job.record.name for one in self._group.running.values())
+        lines = (f"{name} is {at}" for name, at in zip(names, self._pool.list_activities(), strict=False))
+        return Text("\n".join(lines), no_wrap=True, overflow="ellipsis")
+
+    def _interrupt(self) -> None:
+        self._is_interrupted, self._waiting = True, []
+        for worker in self._group.running:
+            worker.interrupt()
+
+    def _read_results(self, ended: JobResult[RunJob] | None) -> tuple[Path, Results] | None:
+        directory: Path | None = ended.updates[-1] if ended and ended.updates else None
+        if directory is not None:
+            with suppress(FileNotFoundError, store.StoreError):  # the store may have been full
+                return directory, store.read_results(directory)
+        if self._is_interrupted:
+            raise KeyboardInterrupt
+        if ended is None or directory is None or not _has_events(directory / "history.jsonl"):
+            return None
+        if isinstance(ended.death, Stall):
+            from splitbrain.harness.campaigns.night.stalls import read_or_store_results
+
+            return directory, read_or_store_results(directory, str(ended.death))
+        raise store.StoreError(
+            f"{directory}: the run ended without a verdict. Check its history with `splitbrain check`"
+        )
+
+
+def _has_events(history: Path) -> bool:
+    return history.exists() and history.stat().st_size > 0

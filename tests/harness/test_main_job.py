@@ -1,0 +1,62 @@
+"""The runs of `pytest harness/ --nemesis=partition`, and how they end at a certain failure."""
+
+import io
+
+import pytest
+
+from splitbrain.harness import assembly, execution, registry
+from splitbrain.harness.options import resolve
+from splitbrain.harness.options.parsing import parse_run_options
+from splitbrain.harness.runner import Run
+from splitbrain.harness.suite import main_job
+
+
+def build_records(*words):
+    options = parse_run_options(["--nemesis=partition", "--seed=1", *words])
+    return {name: main_job.build_test_record(options, name, "partition") for name in main_job.WORKLOADS}
+
+
+def test_local_runs_get_the_full_load_and_their_commands_repeat_them():
+    records = build_records("--world=netns")
+    assert [record.name for record in records.values()] == [f"{name}-partition" for name in records]
+    assert records["register"].rate > 1000
+    assert [name for name, record in records.items() if record.reads == "default"] == ["session"]
+    cuts = ",".join(record.nemesis for record in records.values())
+    assert all(f"partition:{cut}" in cuts for cut in ("one-way", "bridge", "majorities-ring"))
+    for name, record in records.items():
+        again = parse_run_options([word for word in record.command if word.startswith("--")])
+        spec = resolve.build_spec(again, name, again.nemesis)
+        assert all(getattr(spec, field) == getattr(record, field) for field in spec.__struct_fields__)
+
+
+@pytest.mark.parametrize(
+    "words", ["--world=sim", "--world=netns --workload=register", "--world=netns --system=etcd"]
+)
+def test_other_runs_keep_their_load(words):
+    record = build_records(*words.split())["register"]
+    assert (record.rate, record.concurrency, record.time_limit) == (100, 10, 16)
+
+
+def test_the_users_options_win():
+    records = build_records("--world=netns", "--nodes=5", "--time-limit=30", "--reads=consistent")
+    assert {(len(one.nodes), one.time_limit, one.reads) for one in records.values()} == {
+        (5, 30, "consistent")
+    }
+
+
+@pytest.mark.parametrize(
+    ("words", "outcome"),
+    [(["--setting=fault=lose-writes", "--time-limit=3600"], "invalid"), (["--time-limit=0.5"], "valid")],
+    ids=["broken", "correct"],
+)
+def test_a_certain_violation_is_printed_and_its_run_goes_on_to_the_final_reads(tmp_path, words, outcome):
+    options = parse_run_options(["--world=memory", "--system=memory", "--seed=1", "--rate=500", *words])
+    record, terminal = resolve.build_test_record(options, "set", "none"), io.StringIO()
+    run = Run(record, assembly.build_test(record), registry.create_world("memory"))
+    supervisor = execution.supervisors.TerminalSupervisor(terminal, ends_at_failure=True)
+    _, results = execution.run_in_store(run, execution.Destination(tmp_path), supervisor)
+    assert results.outcome == outcome and not results.problems
+    assert terminal.getvalue().count("set-none has failed: Missing") == (outcome == "invalid")
+    assert " final " in terminal.getvalue()
+    lost = next(one for one in results.verdicts if one.checker == "set-full").details["lost"]
+    assert bool(lost) == (outcome == "invalid")
