@@ -91,9 +91,11 @@ def _dispatch(arguments: Sequence[str] | None) -> int:
         from splitbrain.harness.campaigns.night.start import announce_night
 
         announce_night(words[1:])
-    if arguments is None and words[:1] == ["check"]:
+    if is_check_process := arguments is None and words[:1] == ["check"]:
         tune_process_for_checking()
     options = _build_parser(words).parse_args(words)
+    if is_check_process and not options.trust and ":" not in (options.model or ""):
+        tune_process_for_checking(may_run_user_code=False)
     with machine_output.collect_document(getattr(options, "json", False)) as options.document:
         options.document["exit_code"] = code = _run_command(words[0], options)
     return code
