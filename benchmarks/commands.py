@@ -81,13 +81,13 @@ ROWS = {
     "night": Row("splitbrain night night.toml"),
     "hunt": Row("splitbrain hunt --world=sim --workload=register --budget=20s", codes=(0, 2)),
     "survey": Row("splitbrain survey --short --runs=1 redis", codes=(0, 1)),
-    "replay": Row("splitbrain replay store/latest --trust", "runs 1", codes=(1,)),
+    "replay": Row("splitbrain replay store/latest/scenario.json --trust", "runs 1", codes=(1,)),
     "shrink": Row("splitbrain shrink store/latest --trust --runs=10", "runs 1", codes=(0, 1)),
     "keep": Row("splitbrain keep store/latest --trust --reason=known", "runs 1"),
     "compare": Row("splitbrain compare store/latest store/latest", "runs 1"),
     **{
         f"{name}-{size}": Row(f"splitbrain {name} {options}", f"runs {runs}")
-        for name, options in (("index", "store"), ("clean", "--all --keep=1"), ("serve", "--port=0"))
+        for name, options in (("index", "store"), ("clean", "--keep=1"), ("serve", "--port=0"))
         for size, runs in (("small", 1), ("large", _LARGE_STORE_RUNS))
     },
 }
