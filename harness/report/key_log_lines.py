@@ -43,7 +43,6 @@ def choose_key_lines(logs: Sequence[Log], story: Story) -> list[QuotedLine]:
     first_fault = min((one.at for one in (*story.steps, *story.other_steps)), default=0.0)
     identifier = main.calls.followed if main and main.calls else ""
     suspects = main.finding.nodes if main else ()
-    witnesses = {*suspects, *(row.node for row in main.operations)} if main else set()
     quoted = {_compute_form(line) for error in story.errors for line in error.excerpt.splitlines()}
     lines = [
         (QuotedLine(at, log.node, text), level, _compute_form(text))
@@ -62,7 +61,7 @@ def choose_key_lines(logs: Sequence[Log], story: Story) -> list[QuotedLine]:
         )
         severity = max(level - LEVELS.index("info"), 0)
         is_in_period = severity > 0 if line.at is None else begin - 1 <= line.at <= end + 1
-        is_witness = line.node in witnesses
+        is_witness = line.node in story.witnesses
         if has_id or (is_in_period and form not in quoted and (is_witness or form not in routine)):
             distance = min((abs(line.at - one) for one in moments if line.at is not None), default=end)
             score = 9 * has_id + severity + (distance < _NEAR_SECONDS) + (line.node in suspects)

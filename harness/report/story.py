@@ -6,7 +6,7 @@ The report's first screen, the terminal and issue.md all show this one `Story`.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -29,6 +29,7 @@ from splitbrain.harness.report.leaders import LEADER, Leaders
 from splitbrain.harness.report.logs import Log
 from splitbrain.harness.report.outage_story import tell_outage
 from splitbrain.harness.report.run_files import StoredRun
+from splitbrain.harness.report.script_steps import list_script_steps
 from splitbrain.harness.store import FAILED, ProblemRecord, Results
 from splitbrain.harness.store.anomalies import list_deciding_problems, rank_anomalies
 from splitbrain.harness.store.calls import Call
@@ -82,6 +83,8 @@ class Story:
     """The kinds of the faults in `steps` and `other_steps`."""
     outage: Sequence[str] = ()
     """If the service or the work stopped: after which fault, what ended that, and what the nodes did."""
+    witnesses: Collection[str] = ()
+    """The nodes in the proof, and their leader. For a scripted test's assertion, those that it called."""
 
     def format_lines(self, lines_max: int = TERMINAL_LINES_MAX) -> list[str]:
         """Return the promise, the faults and the proof for a terminal. Faults make room for the proof."""
@@ -213,6 +216,9 @@ def _build_story(account: RunAccount, logs: Sequence[Log], main: Explanation | N
         ", ".join(f"{name}={value}" for name, value in run.test.extra.items()) if run.test else "",
         sorted({span.kind for span in spans if span.kind}),
         outage.sentences if outage else (),
+        {*main.finding.nodes, *(row.node for row in main.operations), *(one.name for one in main.involved)}
+        if main
+        else {step.node for step in list_script_steps(run)},
     )
 
 

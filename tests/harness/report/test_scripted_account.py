@@ -28,4 +28,5 @@ def test_the_calls_and_the_leaders_of_a_test_are_told(tmp_path):
     assert old != new
     for call in (f"| {old} | write('x', 1) |", f"| {new} | write('x', 2) |", f"| {old} | read('x') |"):
         assert call in issue
+    assert re.search(rf"\[{new} at .*entering leader state", issue) and f"[{old} at " in issue
     assert f"leader() {new}" in text_of(tmp_path / "store/latest/report.html")
