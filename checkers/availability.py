@@ -30,6 +30,7 @@ from splitbrain.checkers.service_account import SUCCESS, Attempts, get_service_a
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.faults.operations import is_fault_operation
 from splitbrain.harness.faults.timeline import find_last_heal_time_ns
+from splitbrain.harness.faults.wording import inflect
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import UNTESTED, Evidence, Verdict
 
@@ -170,7 +171,8 @@ class Availability:
         return Evidence(
             kind="not-recovered",
             summary=(
-                f"On {node}, {len(tried)} operations began within {self.recovery:g} s after {since} at "
+                f"On {node}, {len(tried)} {inflect('operation', len(tried))} "
+                f"began within {self.recovery:g} s after {since} at "
                 f"{heal / 1e9:.3f} s, and none succeeded by then; the last: "
                 f"{last.f} at {last.time / 1e9:.3f} s ({ended})."
             ),

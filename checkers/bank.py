@@ -116,7 +116,8 @@ class Bank:
             )
             doubts.append(Evidence(kind="rounding", summary=reason))
         valid: Validity = "valid"
-        summary = f"All {len(reads)} reads sum to {to_json_number(total)}."
+        subject = "The only read sums" if len(reads) == 1 else f"All {len(reads)} reads sum"
+        summary = f"{subject} to {to_json_number(total)}."
         if evidence:
             valid = "invalid"
             summary = f"{count} of {len(reads)} reads are wrong: {evidence[0].summary}"

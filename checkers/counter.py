@@ -147,7 +147,8 @@ class Counter:
             )
             doubts.append(Evidence(kind="rounding", summary=reason))
         valid: Validity = "valid"
-        summary = f"All {total} reads are within the bounds of what was added."
+        subject = "The only read is" if total == 1 else f"All {total} reads are"
+        summary = f"{subject} within the bounds of what was added."
         if wrong:
             valid = "invalid"
             summary = f"{wrong} of {total} reads are out of bounds: {evidence[0].summary}"

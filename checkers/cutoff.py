@@ -17,6 +17,7 @@ from dataclasses import dataclass
 
 from splitbrain.checkers._common.time_bounds import NEEDS_RUNNING_NODES, build_lateness_excuse_details
 from splitbrain.harness.faults.timeline import find_first_non_link_fault, list_cluster_fault_states
+from splitbrain.harness.faults.wording import pluralize
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Evidence, Verdict
 
@@ -63,5 +64,8 @@ class Cutoff:
                         evidence=evidence,
                         details=details,
                     )
-        summary = f"Of {checked:,} operations on a node isolated for over {self.seconds:g} s, none succeeded."
+        summary = (
+            f"Of {pluralize(checked, 'operation')} on a node isolated "
+            f"for over {self.seconds:g} s, none succeeded."
+        )
         return Verdict(checker=self.name, valid="valid", summary=summary, details={"checked": checked})

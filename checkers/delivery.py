@@ -43,6 +43,7 @@ from numpy.typing import NDArray
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.findings import select_examples
 from splitbrain.checkers._common.quantiles import compute_quantiles
+from splitbrain.harness.faults.wording import inflect
 from splitbrain.harness.history import FAIL, INFO, OK, History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, pick_most_severe_validity
 
@@ -440,7 +441,11 @@ class _QueueHistory:
         return describe.describe_operation(self.history, row)
 
     def _build_evidence(self, kind: str, text: str, rows: Iterable[int], elements: _Ints) -> Evidence:
-        more = f" ({len(elements) - 1} more elements likewise)" if len(elements) > 1 else ""
+        more = (
+            f" ({len(elements) - 1} more {inflect('element', len(elements) - 1)} likewise)"
+            if len(elements) > 1
+            else ""
+        )
         rows = sorted(set(rows))
         key = self.history.keys[int(self.history.operations.key[rows[0]])]
         where = "" if key is None else f" on key {key}"

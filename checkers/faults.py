@@ -62,6 +62,7 @@ from splitbrain.harness.faults.timeline import (
     list_injected_faults,
     merge_fault_intervals,
 )
+from splitbrain.harness.faults.wording import pluralize
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import (
     FINDINGS,
@@ -224,8 +225,8 @@ class FaultEffectiveness:
             )
         if (moment := _describe_faults_injected_without_trigger(effective)) is not None:
             details["moment"] = moment
-        faults_ = "1 fault" if len(effective) == 1 else f"{len(effective):,} faults"
-        summary = f"{faults_}. During faults, {served:,} of {begun:,} operations succeeded."
+        faults_ = pluralize(len(effective), "fault")
+        summary = f"{faults_}. During faults, {served:,} of {pluralize(begun, 'operation')} succeeded."
         if 0 < self.time_limit < over_ns / 1e9 - 1:
             details[OVERTIME] = (
                 f"The faults needed {over_ns / 1e9:.0f} s, so the run went past its time limit."

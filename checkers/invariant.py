@@ -52,6 +52,7 @@ from splitbrain.checkers._invariant.run import Result as Result
 from splitbrain.checkers._invariant.violations import find_violations, list_unfinished_work
 from splitbrain.checkers.evidence.requirement import Finding, ObservedRun, Requirement
 from splitbrain.harness.faults.timeline import list_cluster_fault_states
+from splitbrain.harness.faults.wording import pluralize
 from splitbrain.harness.history import History
 from splitbrain.harness.judge.recovery import describe_declines, find_lasting_declines
 from splitbrain.harness.verdict import LATE, UNTESTED, Evidence, Verdict
@@ -97,7 +98,7 @@ class FinalChecks:
                 doubts=doubts,
             )
         count = sum(one.effect == "ok" for one in run.submissions)
-        sent = [f"{count:,} acknowledged operations"] * bool(run.submissions or not run.load)
+        sent = [pluralize(count, "acknowledged operation")] * bool(run.submissions or not run.load)
         after = " and ".join(sent + ["the load"] * bool(run.load))
         summary = f"Every check holds after {after}: {', '.join(run.polls.latest)}."
         details = {UNTESTED: [*notes.values()], LATE: notes} if late else {}

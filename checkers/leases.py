@@ -46,6 +46,7 @@ from splitbrain.checkers._common.time_bounds import build_lateness_excuse_detail
 from splitbrain.harness.faults.kinds import FaultKind
 from splitbrain.harness.faults.operations import find_first_start
 from splitbrain.harness.faults.timeline import find_last_heal_time_ns
+from splitbrain.harness.faults.wording import inflect
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Evidence, Verdict
 
@@ -149,7 +150,10 @@ class Leases:
         if doubts:
             summary = doubts[0].summary
             return Verdict(checker=self.name, valid="unknown", summary=summary, details=details)
-        summary = f"{len(reads)} reads agree with {len(granted)} leases and their {renewals} renewals."
+        summary = (
+            f"{len(reads)} reads agree with {len(granted)} {inflect('lease', len(granted))} "
+            f"and their {renewals} {inflect('renewal', renewals)}."
+        )
         return Verdict(checker=self.name, valid="valid", summary=summary, details=details)
 
 

@@ -25,6 +25,7 @@ from dataclasses import dataclass, field
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.findings import EVIDENCE_MAX, select_examples
 from splitbrain.harness.faults.operations import is_fault_operation
+from splitbrain.harness.faults.wording import pluralize
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Validity, Verdict
 
@@ -68,7 +69,7 @@ class ObjectLifecycle:
         changes = sum(op.f != "read" for op in acknowledged)
         reads = sum(op.f == "read" and op.time >= fresh_ns for op in acknowledged)
         valid: Validity = "invalid" if evidence else "valid" if changes and reads else "unknown"
-        summary = f"{reads:,} reads agree with {changes:,} acknowledged changes."
+        summary = f"{reads:,} reads agree with {pluralize(changes, 'acknowledged change')}."
         return Verdict(
             checker=self.name,
             valid=valid,

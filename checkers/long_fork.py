@@ -26,6 +26,7 @@ from itertools import pairwise
 from typing import Any
 
 from splitbrain.checkers._common import describe
+from splitbrain.harness.faults.wording import inflect
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.verdict import Evidence, Verdict
 
@@ -60,7 +61,10 @@ class LongFork:
             valid="invalid" if evidence else "valid",
             summary=f"{len(evidence)} long forks: {evidence[0].summary}"
             if evidence
-            else f"No long fork in {reads} reads of {len(groups)} groups of keys.",
+            else (
+                f"No long fork in {reads} {inflect('read', reads)} of "
+                f"{len(groups)} {inflect('group', len(groups))} of keys."
+            ),
             evidence=evidence[:EVIDENCE_MAX],
             details={"reads": reads, "groups": len(groups), "forks": len(evidence)},
         )
@@ -88,7 +92,9 @@ class LongFork:
             elif ok and micro:
                 seen = {str(key): value for _, key, value in micro}
                 if self.group_size and len(seen) != self.group_size:
-                    raise _UnsupportedHistory(f"{text}: {len(seen)} keys, and a group has {self.group_size}")
+                    raise _UnsupportedHistory(
+                        f"{text}: {len(seen)} {inflect('key', len(seen))}, and a group has {self.group_size}"
+                    )
                 for key, value in seen.items():
                     if value is not None and values.setdefault(key, value) != value:
                         raise _UnsupportedHistory(f"key {key} held both {values[key]} and {value}")

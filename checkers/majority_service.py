@@ -24,6 +24,7 @@ from dataclasses import dataclass
 from splitbrain.checkers._common.absences import Absence, list_absences, merge_equal_periods
 from splitbrain.checkers._common.outages import OutageFinder
 from splitbrain.checkers.service_account import Service, get_service_account
+from splitbrain.harness.faults.wording import pluralize
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Evidence, Verdict
 
@@ -83,7 +84,10 @@ def find_idle_majority(
         together = " ".join(node for node in nodes if node in absence.rest)
         when = f"From {period.begin_ns / 1e9:.1f} s on {together} were together for {period.seconds:.1f} s"
         if service.attempts and not service.successes:
-            what = f"none of the {service.attempts:,} operations that their clients began succeeded meanwhile"
+            what = (
+                f"none of the {pluralize(service.attempts, 'operation')} "
+                "that their clients began succeeded meanwhile"
+            )
             return Evidence(kind="majority-unserved", summary=f"{when}, and {what}.")
         if not service.attempts and get_service_account(history).select(period):
             unasked = unasked or Evidence(

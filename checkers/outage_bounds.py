@@ -28,6 +28,7 @@ from splitbrain.checkers._common.absences import Absence, PromisedAbsences, list
 from splitbrain.checkers._common.outages import OutageFinder
 from splitbrain.checkers.service_account import ERROR, UNCOUNTED, Attempts, get_service_account
 from splitbrain.harness import verdict as keys
+from splitbrain.harness.faults.wording import pluralize
 from splitbrain.harness.history import History
 from splitbrain.harness.records.availability import TESTED_ENTRIES, AvailabilityPromise, OutageBound
 from splitbrain.harness.records.options import Options
@@ -183,7 +184,8 @@ class BoundedOutages:
             kind, seen = "late-response", f"had no response for {until - since:.1f} s"
             details[keys.MISSED_DEADLINE] = [since, until, bound.seconds]
         summary = (
-            f"{len(misses):,} of {len(met.requests):,} requests missed `available.{bound.key}` when "
+            f"{len(misses):,} of {pluralize(len(met.requests), 'request')} "
+            f"missed `available.{bound.key}` when "
             f"{met.absence.describe()}, from {begin:.1f} s to {end:.1f} s. "
             f"“{misses.operations[misses.operation[at]]}”, sent to "
             f"{misses.nodes[misses.node[at]]} at {since:.1f} s, {seen}."

@@ -27,6 +27,7 @@ from typing import Any, Literal
 from splitbrain.checkers._common.absences import Absence, PromisedAbsences, list_hosts
 from splitbrain.checkers._common.outages import Outage, OutageFinder
 from splitbrain.checkers.service_account import ERROR, get_service_account
+from splitbrain.harness.faults.wording import pluralize
 from splitbrain.harness.history import History
 from splitbrain.harness.records.availability import TARGETS, TESTED_ENTRIES, AvailabilityPromise
 from splitbrain.harness.records.options import Options
@@ -92,7 +93,7 @@ class PromisedService:
             return Verdict(checker=self.name, valid="valid", summary=summary, details=details)
         periods = (one.absence.period for one in judged if one.status == "kept")  # a fault may span several
         if kept := len({(fault.kind, fault.key, fault.begin_ns) for one in periods for fault in one.faults}):
-            faults = "1 fault" if kept == 1 else f"{kept:,} faults"
+            faults = pluralize(kept, "fault")
             summary = (
                 f"During {faults}, the rest served within the promised {self.promise.within_seconds:g} s."
             )

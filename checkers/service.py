@@ -50,6 +50,7 @@ from splitbrain.checkers.service_record import (
     select_requests,
 )
 from splitbrain.harness.faults.timeline import Fault
+from splitbrain.harness.faults.wording import pluralize
 from splitbrain.harness.history import History
 from splitbrain.harness.judge.recovery import ATTEMPTS_MIN
 from splitbrain.harness.verdict import (
@@ -403,9 +404,8 @@ def _describe_unseen(history: History, recoveries: Sequence[_Recovery]) -> list[
 def _summarize(recoveries: Sequence[_Recovery]) -> str:
     if not recoveries:
         return "There was no recovery to judge."
-    seconds = [one.seconds or 0.0 for one in recoveries if one.status == "recovered"]
-    slowest = f", within {max(seconds):.1f} s" if seconds else ""
-    return f"The system was seen to recover after {len(seconds):,} of {len(recoveries):,} heals{slowest}."
+    count = sum(one.status == "recovered" for one in recoveries)
+    return f"The system was seen to recover after {count:,} of {pluralize(len(recoveries), 'heal')}."
 
 
 def _record_periods(history: History, recoveries: Sequence[_Recovery]) -> list[PeriodRecord]:

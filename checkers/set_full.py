@@ -47,6 +47,7 @@ from splitbrain.checkers._common.values import from_hashable, make_hashable
 from splitbrain.checkers.convergence import DIVERGED, Deadline, FinalReads, Read, advise_on_lag
 from splitbrain.harness.faults.operations import is_fault_operation
 from splitbrain.harness.faults.timeline import is_any_node_away, list_cluster_fault_states
+from splitbrain.harness.faults.wording import inflect
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import (
     NEVER_SEEN_AGAIN,
@@ -578,4 +579,4 @@ def _build_lost_element_details(elements: Sequence[_ElementTimeline]) -> dict[st
 
 
 def _format_more_elements_suffix(count: int) -> str:
-    return f" ({count} more elements likewise)" if count > 0 else ""
+    return f" ({count} more {inflect('element', count)} likewise)" if count > 0 else ""

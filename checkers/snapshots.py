@@ -29,6 +29,7 @@ from msgspec.structs import replace
 
 from splitbrain.checkers._common.findings import RuleResults
 from splitbrain.checkers.linearizability.linearizable import Linearizable
+from splitbrain.harness.faults.wording import inflect
 from splitbrain.harness.history import NEMESIS, History, Op
 from splitbrain.harness.verdict import Verdict
 
@@ -58,7 +59,11 @@ class Snapshots:
         if not restores:
             return replace(own, valid="unknown", summary="No restore succeeded.")
         return replace(
-            own, summary=f"All reads, writes and saves, and {restores} restores, are linearizable."
+            own,
+            summary=(
+                f"All reads, writes and saves, and {restores} "
+                f"{inflect('restore', restores)}, are linearizable."
+            ),
         )
 
 

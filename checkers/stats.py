@@ -24,6 +24,7 @@ from typing import Any
 import numpy as np
 
 from splitbrain.harness.errors import ErrorCode
+from splitbrain.harness.faults.wording import inflect
 from splitbrain.harness.history import FAIL, INFO, OK, OPEN, History
 from splitbrain.harness.verdict import Validity, Verdict
 
@@ -63,7 +64,7 @@ class Stats:
             summary = f"Never succeeded: {tried}."
         else:
             ok = int((operations.outcome == OK).sum())
-            summary = f"{ok} of {len(operations)} operations succeeded."
+            summary = f"{ok} of {len(operations)} {inflect('operation', len(operations))} succeeded."
         if lacking:
             details["untested"] = (
                 f"The system has no {', '.join(lacking)}: only the other operations were tested."

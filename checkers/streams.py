@@ -39,6 +39,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from splitbrain.checkers._common import describe
+from splitbrain.harness.faults.wording import pluralize
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import CONTROLLED, Evidence, Validity, Verdict
 
@@ -309,7 +310,7 @@ def _build_affected_event_details(anomalies: Sequence[_Anomaly]) -> dict[str, An
 
 def _anomalies_to_evidence(anomalies: Sequence[_Anomaly]) -> Evidence:
     first = anomalies[0]
-    more = f" ({len(anomalies) - 1:,} more messages likewise)" if len(anomalies) > 1 else ""
+    more = f" ({pluralize(len(anomalies) - 1, 'more message')} likewise)" if len(anomalies) > 1 else ""
     return Evidence(
         kind=describe.slugify(first.kind),
         summary=f"{first.kind.capitalize()}: {first.text}{more}.",

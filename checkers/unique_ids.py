@@ -76,7 +76,8 @@ class UniqueIds:
             summary = evidence[0].summary
         elif len(ids) < 2:
             validities.append("unknown")
-            summary = f"There is nothing to judge: {len(ids)} identifiers were handed out."
+            handed = "1 identifier was" if len(ids) == 1 else "0 identifiers were"
+            summary = f"There is nothing to judge: {handed} handed out."
         else:
             summary = f"All {len(ids)} identifiers are different" + (
                 ", and increase." if self.increasing else "."

@@ -13,6 +13,7 @@ from splitbrain.checkers.elle._initial_values import apply_initial_values
 from splitbrain.checkers.elle._workloads import find_dependencies
 from splitbrain.checkers.elle.graph import find_graph_level_for_anomalies
 from splitbrain.checkers.elle.transactions import Transactions, Workload, validate_workload
+from splitbrain.harness.faults.wording import inflect
 from splitbrain.harness.history import OK
 from splitbrain.harness.verdict import Evidence, Validity, Verdict
 
@@ -114,7 +115,7 @@ class Analysis:
             )
             weaker = [name for name in ruled_out if name not in self.options.models]
             beside = f"; it is not even {' or '.join(weaker)}" if weaker else ""
-            return f"Not {promised}: {found} among {count} transactions{beside}."
+            return f"Not {promised}: {found} among {count} {inflect('transaction', count)}{beside}."
         if self.nothing:
             lacks = (
                 f", unless a client outside the history wrote {_UNWRITTEN_VALUES}"
@@ -123,13 +124,19 @@ class Analysis:
             )
             return f"There is nothing to judge: {self.nothing}{lacks}."
         if self.doubts:
-            return f"Not decided whether {promised} holds for {count} transactions: {'; '.join(self.doubts)}."
+            return (
+                f"Not decided whether {promised} holds for {count} "
+                f"{inflect('transaction', count)}: {'; '.join(self.doubts)}."
+            )
         if self.unsure:
             names = ", ".join(self.unsure)
             return f"Not decided: the search for {names} was cut short (--cycle-search-timeout)."
         beside = f" ({', '.join(self.cases)} found, which is allowed)" if self.cases else ""
         provided = f", {self._describe_assumptions()}" if self._describe_assumptions() else ""
-        return f"No anomaly that {promised} forbids among {count} transactions{beside}{provided}."
+        return (
+            f"No anomaly that {promised} forbids among {count} "
+            f"{inflect('transaction', count)}{beside}{provided}."
+        )
 
     def _describe_assumptions(self) -> str:
         """Return the assumptions on which a `valid` verdict depends, or ""."""
@@ -297,5 +304,5 @@ def _explain_why_nothing_to_check(transactions: Transactions, edges: int) -> str
     if not len(transactions):
         return "no client did anything"
     if not (transactions.outcome == OK).any():
-        return f"none of {len(transactions)} transactions succeeded"
+        return f"none of {len(transactions)} {inflect('transaction', len(transactions))} succeeded"
     return "" if edges else "no transaction has anything to do with another"

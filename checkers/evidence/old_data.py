@@ -11,6 +11,7 @@ from numpy.typing import NDArray
 
 from splitbrain.checkers.evidence.requirement import Finding, ObservedRun, Requirement
 from splitbrain.checkers.service_account import ERROR, NEVER_NS, SUCCESS, Attempts, get_service_account
+from splitbrain.harness.faults.wording import pluralize
 from splitbrain.harness.history import OK, Op
 
 _ATTEMPTS_MIN = 8
@@ -72,7 +73,7 @@ class OldDataIsServed(Requirement):
                 last = attempts[-1]
                 sentence = (
                     f"Key {last.key}, which was written as the run began, could not be {verb} at its end in "
-                    f"{len(attempts):,} attempts; the last: {last.error}."
+                    f"{pluralize(len(attempts), 'attempt')}; the last: {last.error}."
                 )
                 yield Finding("missing", "recovery", sentence, needs_recovery=True, example=last)
 
@@ -92,7 +93,7 @@ def _describe_unwritable_keys(run: ObservedRun) -> Iterator[Finding]:
             last = errors.get_last_completion(run.history)
             sentence = (
                 f"Key {key}, which was written before the last heal, could not be written again in "
-                f"{len(errors):,} attempts and {(last.time - since_ns) / 1e9:.1f} s "
+                f"{pluralize(len(errors), 'attempt')} and {(last.time - since_ns) / 1e9:.1f} s "
                 f"({run.describe_bound()}), although other keys could; the last: {last.error}."
             )
             outage = run.measure_outage(since_ns, last.time, 0.0)

@@ -37,6 +37,7 @@ from splitbrain.checkers.evidence.requirement import (
 )
 from splitbrain.checkers.service_account import DECLINES, classify_attempts
 from splitbrain.harness.errors import ErrorCode
+from splitbrain.harness.faults.wording import pluralize
 from splitbrain.harness.history import Op
 from splitbrain.harness.judge import recovery
 
@@ -181,7 +182,8 @@ class OperationsRecover(Requirement):
             return Finding("missing", "recovery", sentence, needs_recovery=True)
         last, nodes = attempts.failures.get_last_completion(run.history), attempts.failures.group_by_node()
         sentence = (
-            f"No {kind} succeeded on {', '.join(nodes)} in {len(attempts.failures):,} attempts and "
+            f"No {kind} succeeded on {', '.join(nodes)} in "
+            f"{pluralize(len(attempts.failures), 'attempt')} and "
             f"{(last.time - attempts.failing_since_ns) / 1e9:.1f} s{run.after_heal} "
             f"({run.describe_bound(self.grace_seconds)}); the last: {last.error}."
         )

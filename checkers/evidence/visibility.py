@@ -18,6 +18,7 @@ from splitbrain.checkers.evidence.requirement import (
     Progress,
     Requirement,
 )
+from splitbrain.harness.faults.wording import pluralize
 from splitbrain.harness.history import Op
 
 Access = tuple[str, Hashable, Iterable[Any]]
@@ -94,7 +95,7 @@ class WritesAreSeen(Requirement):
             # The recovery waits longer than this for a node, so a briefer lag began when the run was ending.
             seconds = (max(op.time for op in misses) - min(op.time for op in misses)) / 1e9
             if len(misses) >= MISSES_MIN and seconds >= run.recovery_seconds / 2:
-                sentence = f"{gap}: {len(misses):,} reads in {seconds:.1f} s missed them."
+                sentence = f"{gap}: {pluralize(len(misses), 'read')} in {seconds:.1f} s missed them."
                 return Finding("missing", "node-behind", sentence, needs_recovery=True, example=misses[-1])
         writers = ", ".join(sorted(set[str]().union(*sightings.sources.values())))
         readers = ", ".join(sorted(sightings.sources))

@@ -14,6 +14,7 @@ from typing import Any
 
 from splitbrain.checkers._common.values import make_hashable
 from splitbrain.checkers.evidence.requirement import Collector, Finding, ObservedRun, Progress, Requirement
+from splitbrain.harness.faults.wording import pluralize
 from splitbrain.harness.history import Op
 
 _POLLS_PER_MEMBER = 20
@@ -44,7 +45,8 @@ class GroupCatchesUp(Requirement):
                 seconds = (polls[-1] - since_ns) / 1e9
                 if seconds > bound:
                     sentence = (
-                        f"The group consumed no new message of log {key} in {len(polls):,} polls and "
+                        f"The group consumed no new message of log {key} "
+                        f"in {pluralize(len(polls), 'poll')} and "
                         f"{seconds:.1f} s{run.after_heal} ({run.describe_bound(self.grace_seconds)})."
                     )
                     yield Finding("unrecovered", "not-recovered", sentence, True, log.waiting)

@@ -94,6 +94,7 @@ from splitbrain.checkers.linearizability.monitors import (
     find_monitor_for_model,
 )
 from splitbrain.checkers.linearizability.monitors._evidence import build_evidence
+from splitbrain.harness.faults.wording import inflect
 from splitbrain.harness.history import INFO, OK, History
 from splitbrain.harness.kernels.timing import read_checker_clock
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, pick_most_severe_validity
@@ -558,7 +559,9 @@ class _LinearizabilityCheck:
         return self.has_mismatches or bool(((observes | has_version) & (operations.outcome == OK)).any())
 
     def _build_verdict(self, operation_count: int, key_count: int) -> Verdict:
-        scope = f"{operation_count} operations" + (f" on {key_count} keys" if key_count > 1 else "")
+        scope = f"{operation_count} {inflect('operation', operation_count)}" + (
+            f" on {key_count} keys" if key_count > 1 else ""
+        )
         doubts: list[Evidence] = []
         if self.undecided:
             name, why = next(iter(self.undecided.items()))
@@ -590,13 +593,14 @@ class _LinearizabilityCheck:
         elif not (self.history.operations.outcome == OK).any():
             validities.append("unknown")
             summary = (
-                f"There is nothing to judge: none of {len(self.history.operations)} operations succeeded."
+                f"There is nothing to judge: none of {len(self.history.operations)} "
+                f"{inflect('operation', len(self.history.operations))} succeeded."
             )
         elif self.checker.needs_observation and not self._has_observation():
             validities.append("unknown")
             summary = "There is nothing to judge: values were written, but no read succeeded."
         else:
-            summary = f"Linearizable: {scope} fit one sequential order."
+            summary = f"Linearizable: {scope} fit{'s' * (operation_count == 1)} one sequential order."
             if (ignored := len(self.history.operations) - operation_count) == 1:
                 summary += " The other one was rejected, or was a read without a response."
             elif ignored:

@@ -44,6 +44,7 @@ from splitbrain.checkers.membership._instances import (
     get_target_node,
 )
 from splitbrain.checkers.membership._membership import MembershipHistory, StablePeriod
+from splitbrain.harness.faults.wording import pluralize
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import UNTESTED, Evidence, Validity, Verdict, pick_most_severe_validity
 
@@ -93,7 +94,7 @@ class Discovery:
         else:
             summary = (
                 f"After {round(self.bound, 1):g} s without a change, lookups returned exactly the running "
-                f"instances in all {check.judged:,} checks"
+                f"instances in all {pluralize(check.judged, 'check')}"
             )
             if check.vanished:
                 summary += f". Instances of dead agents disappeared within {max(check.vanished):.1f} s"

@@ -45,6 +45,7 @@ from splitbrain.checkers.membership._instances import (
     get_target_node,
 )
 from splitbrain.checkers.membership._membership import MembershipHistory, StablePeriod
+from splitbrain.harness.faults.wording import pluralize
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, pick_most_severe_validity
 
@@ -113,7 +114,8 @@ class Failover:
             )
             summary = (
                 f"In running datacenters, the longest service outage was {check.without:.1f} s. "
-                f"Of {len(answers):,} answers, {remote:,} came from another datacenter; only those after a "
+                f"Of {pluralize(len(answers), 'answer')}, {remote:,} came "
+                "from another datacenter; only those after a "
                 f"long enough stable period could be judged ({check.at_home:,} local, "
                 f"{check.elsewhere:,} remote), and they were correct"
             )

@@ -21,6 +21,7 @@ from splitbrain.harness.faults.operations import (
     is_fault_operation,
     is_fault_start,
 )
+from splitbrain.harness.faults.wording import inflect
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Validity, Verdict
 
@@ -123,7 +124,10 @@ class MatchesModel:
             summary = f"No call of {broken} got a response, even without faults: {error}"
         else:
             valid = "valid"
-            summary = f"{answered.total():,} responses to {len(answered)} kinds of operation match the model."
+            summary = (
+                f"{answered.total():,} responses to {len(answered)} "
+                f"{inflect('kind', len(answered))} of operation match the model."
+            )
             if unanswered:
                 listed = ", ".join(f"{f} ({_find_error(events, f)})" for f in unanswered)
                 details["untested"] = f"No call got a response: {listed}."

@@ -40,6 +40,7 @@ from itertools import accumulate, pairwise
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.calls import Anomaly, Call, build_evidence_per_anomaly_kind
 from splitbrain.checkers.versions._revision_log import KeyChange, ParsedOperations, Read, RevisionLog, Watch
+from splitbrain.harness.faults.wording import inflect
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Validity, Verdict
 
@@ -235,7 +236,10 @@ def _check_key_count(log: RevisionLog, read: Read) -> Iterator[Anomaly]:
     if read.limit is None or read.total is None:
         return
     least, most = log.compute_key_count_bounds(read)
-    text = f"{read.call} of {read.selection} at revision {read.at} counted {read.total} keys"
+    text = (
+        f"{read.call} of {read.selection} at revision {read.at} "
+        f"counted {read.total} {inflect('key', read.total)}"
+    )
     if len(read.items) != min(read.total, read.limit):
         text += f", but returned {len(read.items)} with a limit of {read.limit}"
         yield Anomaly("wrong count", text, (read.call,))

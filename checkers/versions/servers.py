@@ -44,6 +44,7 @@ from splitbrain.checkers.versions._seen import (
 )
 from splitbrain.checkers.versions._versions import VersionHistory, infer_versions
 from splitbrain.harness.faults.timeline import NodeRestartTimeline
+from splitbrain.harness.faults.wording import inflect
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, pick_most_severe_validity
 
@@ -114,8 +115,9 @@ class ServerLocalReads:
             summary = "There is nothing to judge: no server was read twice."
         else:
             summary = (
-                f"{len(set(names))} servers showed successive states of one log, and never went back, in "
-                f"{judged[_PREFIX]} reads."
+                f"{len(set(names))} {inflect('server', len(set(names)))} showed "
+                "successive states of one log, and never went back, in "
+                f"{judged[_PREFIX]} {inflect('read', judged[_PREFIX])}."
             )
         verdict = Verdict(
             checker=self.name,

@@ -61,6 +61,7 @@ from splitbrain.checkers.versions._versions import (
     find_version_number_conflicts,
     infer_versions,
 )
+from splitbrain.harness.faults.wording import inflect
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, pick_most_severe_validity
 
@@ -441,7 +442,8 @@ class _SessionCheck:
         unchecked_key_count = self._count_unchecked_keys()
         if unchecked_key_count:
             self.doubts.append(
-                f"on {unchecked_key_count} of {len(self.versions.repeated)} keys a value was written more "
+                f"on {unchecked_key_count} of {len(self.versions.repeated)} "
+                f"{inflect('key', len(self.versions.repeated))} a value was written more "
                 "than once"
                 f"{', or was there at first,' * bool(self.versions.registers.initial)} and the system told "
                 "no "
@@ -468,7 +470,7 @@ class _SessionCheck:
             name: self.broken[name] for name in GUARANTEES if name not in promised and self.broken.get(name)
         }
         if besides and not evidence:
-            also = ", ".join(f"{name} {count} times" for name, count in besides.items())
+            also = ", ".join(f"{name} {count} {inflect('time', count)}" for name, count in besides.items())
             summary += f" Broken, but not promised: {also}."
             evidence = [self.evidence[name][0] for name in besides]
         return Verdict(

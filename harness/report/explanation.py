@@ -39,7 +39,6 @@ GROUPS_MAX = 12
 """The number of groups of affected operations that the report lists."""
 _FAULTS_MAX = 3
 """The number of faults that one sentence names."""
-_NO_FAULT = "No fault was injected in this run."
 _CLIENT_ACTIONS = ("compact",)
 """The operator actions that workloads run as client operations."""
 
@@ -275,7 +274,7 @@ class _FindingExplainer:
             periods = (f"{one.text}, from {format_seconds(one.begin)}" for one in self._background)
             yield f"In the background of all faults: {'; '.join(periods)}."
         if not self._faults:
-            yield _NO_FAULT
+            yield f"No fault took effect in this run{', apart from operator actions' * bool(self._actions)}."
         elif not is_touched:
             subject = "Apart from the background, no fault" if self._background else "No fault"
             where = format_nodes(finding.nodes) or "any node"

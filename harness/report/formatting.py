@@ -14,6 +14,7 @@ from splitbrain.harness.faults.wording import describe_partition as describe_par
 from splitbrain.harness.faults.wording import format_duration as format_duration
 from splitbrain.harness.faults.wording import format_nodes
 from splitbrain.harness.faults.wording import format_seconds as format_seconds
+from splitbrain.harness.faults.wording import pluralize as pluralize
 from splitbrain.harness.history import OK, OPEN, Op
 from splitbrain.harness.report.outage_evidence import find_outage_evidence
 from splitbrain.harness.store import Outcome, Results, TestRecord
@@ -371,7 +372,7 @@ def format_leaders(leaders: Sequence[tuple[float, str | None]]) -> str:
         return ""
     (_, first), *later = leaders
     shown = "".join(f", {node or 'no leader'} after {format_duration(at)}" for at, node in later[:3])
-    more = f", and {len(later) - 3} more changes" if len(later) > 3 else ""
+    more = f", and {pluralize(len(later) - 3, 'more change')}" if len(later) > 3 else ""
     return (f"{first} led" if first else "no leader seen") + shown + more
 
 
@@ -389,8 +390,3 @@ def add_availability(promise: str, test: TestRecord) -> str:
     """Return a run's promise about the data, followed by that of availability if the user has made one."""
     available = test.roles.available
     return f"{promise} {available}" if available and available.adds_faults and available.parts else promise
-
-
-def pluralize(number: int, thing: str) -> str:
-    """Return a number with its noun, such as "1 run" or "2 runs"."""
-    return f"{number:,} {thing}{'s' * (number != 1)}"

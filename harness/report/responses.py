@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from splitbrain.harness.faults.operations import is_fault_start
+from splitbrain.harness.faults.wording import pluralize
 from splitbrain.harness.history import History
 from splitbrain.harness.judge.responses import DOUBTED_CODES, name_operation
 from splitbrain.harness.records.masks import mask_variables
@@ -99,7 +100,9 @@ def format_response_lines(directory: Path, results: Results, *, is_brief: bool =
         if _has_described_client(read_test_record(directory)):
             summary = summarize_responses(run_files.load(directory))
     lines = [f"load: {summary.load}"] if summary.load else []
-    lines += [f"ambiguous {one.total:,} times: {one.doubt}" for one in summary.doubted[:_DOUBTS_MAX]]
+    lines += [
+        f"ambiguous {pluralize(one.total, 'time')}: {one.doubt}" for one in summary.doubted[:_DOUBTS_MAX]
+    ]
     if results.outcome not in KEPT and not is_brief:
         lines += [summary.advice] if summary.advice else []
         lines += ["responses (# is a number or an ID):"] if summary.forms else []

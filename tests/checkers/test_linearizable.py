@@ -271,7 +271,7 @@ def test_true_is_not_one(recorded: Recorded) -> None:
     ("rows", "why"),
     [
         ([], "no client did anything"),
-        ([(0, 0, "invoke", "write", 1), (1, 0, "info", "write", 1)], "none of 1 operations succeeded"),
+        ([(0, 0, "invoke", "write", 1), (1, 0, "info", "write", 1)], "none of 1 operation succeeded"),
         ([(0, 0, "invoke", "add", 1), (1, 0, "ok", "add", 1)], "operations add"),
         ([(0, 0, "invoke", "cas", 1), (1, 0, "ok", "cas", 1)], "takes [old, new]"),
     ],

@@ -74,7 +74,7 @@ def test_reads_of_different_groups_are_not_compared(recorded: Record) -> None:
     [
         ([["w", "x", 1], ["r", "y", None]], "one write, or reads alone"),
         (7, "no list of reads and writes"),
-        ([["r", "x", 1]], "1 keys, and a group has 3"),
+        ([["r", "x", 1]], "1 key, and a group has 3"),
     ],
 )
 def test_what_is_of_another_kind_is_not_judged(recorded: Record, value: Any, why: str) -> None:

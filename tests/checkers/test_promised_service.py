@@ -46,6 +46,12 @@ def test_the_summary_says_what_was_served_and_what_was_counted(fails, words):
     assert words in check(build_history(KILL, lambda at, *_: fails(at))).summary
 
 
+def test_a_fault_that_another_one_interrupts_counts_once():
+    faults = lose("kill", "n1", 2, 28) + lose("pause", "n2", 10, 20)
+    verdict = check(build_history(faults, down(0, 0)), ("one",))
+    assert verdict.summary.startswith("During 1 fault, the rest served")
+
+
 BROKEN = {
     "late": lambda at, host, f: at < 11,
     "blocks until late": lambda at, host, f: max(0.0, 12 - at),

@@ -189,7 +189,7 @@ def test_what_is_broken_but_not_promised_is_told_and_breaks_nothing(recorded: Re
     rows = one_after_another((0, "write", 1), (0, "read", None), (1, "read", 1), (1, "read", 1))
     verdict = Sessions([MR]).check(recorded(*rows))
     assert verdict.valid == "valid"
-    assert "Broken, but not promised: read-your-writes 1 times" in verdict.summary
+    assert "Broken, but not promised: read-your-writes 1 time" in verdict.summary
     assert verdict.evidence[0].details["kind"] == RYW
 
 
@@ -207,7 +207,7 @@ def test_a_value_written_twice_makes_its_key_unknown_unless_there_are_versions(r
     )
     verdict = Sessions([MR]).check(recorded(*rows))
     assert verdict.valid == "unknown"
-    assert "on 1 of 1 keys a value was written more than once" in verdict.summary
+    assert "on 1 of 1 key a value was written more than once" in verdict.summary
     versioned = one_after_another(
         (0, "write", 1, None, 1), (0, "write", 2, None, 2), (0, "write", 1, None, 3),
         (1, "read", 2, None, 2), (1, "read", 1, None, 3),

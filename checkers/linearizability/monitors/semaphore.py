@@ -14,6 +14,7 @@ from numpy.typing import NDArray
 from splitbrain.checkers.linearizability.models import Semaphore
 from splitbrain.checkers.linearizability.monitors._calls import CallColumns, Violation
 from splitbrain.checkers.linearizability.monitors._switches import DOWN, UP, check_bounded_counters
+from splitbrain.harness.faults.wording import inflect
 
 
 def check_semaphore(calls: CallColumns) -> Violation | None:
@@ -30,7 +31,7 @@ def check_semaphore(calls: CallColumns) -> Violation | None:
     listed = "; ".join(calls.describe_operation(at) for at in same[-4:])
     if len(same) > 4:
         listed = f"{len(same)} times {'acquired' if rising else 'released'}: ... {listed}"
-    others = f"only {len(opposite)} operations" if opposite else "no operation"
+    others = f"only {len(opposite)} {inflect('operation', len(opposite))}" if opposite else "no operation"
     if not rising:
         summary = f"{listed}; and {others} can have acquired it before."
         return calls.build_violation("Released while free", summary, [*same, *opposite], int(stuck))

@@ -213,7 +213,7 @@ def register(written: str, read: str, process: str = "0", began: str = "") -> st
         (f"{SPLITBRAIN}register", WRITTEN_NO, "{}: valid"),
         (f"{SPLITBRAIN}mutex", TAKEN, "{}: valid"),
         (f"{SPLITBRAIN}bank", balances("{0 0.1 1 0.2}", "{0 0.3 1 0.0}"), "{}: valid"),
-        (f"{SPLITBRAIN}bank:0.3", balances("{0 0.1 1 0.2}"), "{}: valid: bank: All 1 reads sum to 0.3."),
+        (f"{SPLITBRAIN}bank:0.3", balances("{0 0.1 1 0.2}"), "{}: valid: bank: The only read sums to 0.3."),
         (f"{SPLITBRAIN}bank", balances("{0 0.1 1 0.2}", "{0 0.2 1 0.0}"), "{}: invalid"),
         (f"{SPLITBRAIN}bank", balances("{0 0.1 1 0.2}", "{0 0.30000000000000004 1 0.0}"), "{}: unknown"),
         *(
