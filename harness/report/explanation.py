@@ -8,12 +8,10 @@ is wrong.
 Rules
 -----
 1. The sentences state what happened in which order. They never name a cause.
-2. The faults nearest in time come first. If none had touched the node of the wrong event, they say so.
+2. The faults are those that `key_faults` chooses. If none had touched the wrong event's node, they say so.
 3. An operation goes "via" the node of its client, which may only have forwarded it (`involved_nodes`).
 4. The failure in the headline comes first, even if a lesser one showed earlier.
 5. Only an event that is wrong in itself is called wrong. A write that is lost later is not.
-6. A long fault does not hide the short ones that it spans.
-7. A recent fault does not hide earlier ones that may have changed the node's disk.
 """
 
 from __future__ import annotations
@@ -22,23 +20,21 @@ import math
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
-from typing import NamedTuple
 
 from splitbrain.harness.faults.wording import format_nodes
 from splitbrain.harness.history import Op
 from splitbrain.harness.records.system_files import is_system_file
 from splitbrain.harness.report import call_diagram, involved_nodes, leader_sentences, operation_table
 from splitbrain.harness.report.account import RunAccount
-from splitbrain.harness.report.fault_spans import FaultSpan, select_background
+from splitbrain.harness.report.fault_spans import FaultSpan
 from splitbrain.harness.report.findings import ANOMALY, FAILED_CHECK, WRONG_EVENT, Finding, locate_failures
 from splitbrain.harness.report.formatting import format_duration, format_seconds, format_value
+from splitbrain.harness.report.key_faults import choose_key_faults
 from splitbrain.harness.report.leaders import DEPOSED, LEADER
 from splitbrain.harness.report.run_files import StoredRun
 
 GROUPS_MAX = 12
 """The number of groups of affected operations that the report lists."""
-_FAULTS_MAX = 3
-"""The number of faults that one sentence names."""
 _CLIENT_ACTIONS = ("compact",)
 """The operator actions that workloads run as client operations."""
 
@@ -59,14 +55,6 @@ class AffectedOperationGroup:
     """The faults on the node at that time, or else its last and its next one."""
     leader: str = ""
     """The leader at that time, if it is known."""
-
-
-class _FaultGroup(NamedTuple):
-    """The faults that one sentence names, and their distance from the failure."""
-
-    distance_seconds: float
-    title: str
-    spans: Sequence[FaultSpan]
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,15 +117,12 @@ class _FindingExplainer:
     """A builder of `Explanation`s. It describes the faults and the nodes' roles at the time of a failure."""
 
     def __init__(self, account: RunAccount) -> None:
-        run, spans = account.run, account.spans
+        run = account.run
         assert run.history is not None
         self._history = run.history
         self._workload = run.test.workload if run.test is not None else ""
         self._has_peers = len(run.nodes) > 1
-        faults = [span for span in spans if not span.is_action]
-        self._background = select_background(faults)
-        self._faults = [span for span in faults if span not in self._background]
-        self._actions = [span for span in spans if span.is_action]
+        self._faults = account.spans
         self._roles = account.leaders
         self._leadership = run.leadership
         self._logs = account.complete_logs
@@ -146,8 +131,8 @@ class _FindingExplainer:
         self._has_leaders = not is_system_file(run.system) or bool(self._roles.steps or self._roles.periods)
 
     def explain(self, finding: Finding, title: str) -> Explanation:
-        faults = self._select_most_recent_faults(finding)
-        nearby = self._group_faults(finding, faults)
+        nearby = choose_key_faults(self._faults, finding, (), None).spans
+        nearby.sort(key=lambda one: (one.is_ambient, one.compute_distance_seconds(finding.at)))
         announced = leader_sentences.format_announced_leaders(
             self._leadership, self._workload, self._logs, finding.at
         )
@@ -156,14 +141,14 @@ class _FindingExplainer:
         rows, omitted_rows = operation_table.list_rows(self._history, finding)
         calls = [one for one in self._calls if one.sent <= finding.detected_at]
         if hit := call_diagram.find_nearest_faulted_call(calls, rows):
-            nearby = [group for group in nearby if not all(one.is_at_request for one in group.spans)]
+            nearby = [one for one in nearby if not one.is_at_request]
         context = [
             *([call_diagram.describe_faulted_call(hit, calls, rows)] if hit else []),
             *(() if involved else self._describe_roles(finding, announced)),
             *leader_sentences.describe_reused_term(self._roles, earlier, finding.at),
-            *self._describe_faults(finding, nearby, is_touched=bool(faults)),
+            *self._describe_faults(finding, nearby),
             *self._describe_leader_at_loss(finding),
-            *self._describe_operator_actions(finding, faults),
+            *self._describe_client_action(finding.at),
         ]
         groups = self._group_operations(finding.affected) if len(finding.affected) > 1 else []
         largest = sorted(groups, key=lambda group: -group.count)
@@ -183,19 +168,16 @@ class _FindingExplainer:
         )
 
     def _list_involved_nodes(
-        self, finding: Finding, nearby: Sequence[_FaultGroup], announced: str
+        self, finding: Finding, nearby: Sequence[FaultSpan], announced: str
     ) -> list[involved_nodes.InvolvedNode]:
         # The finding names an application's service, and no other replica acts for it.
         if not (finding.client_node and self._has_peers) or self._is_application:
             return []
-        # The faults between a write and its loss come first, although another may be nearer to the write.
-        reach = nearby[0].spans[0].compute_distance_seconds(finding.at) if nearby else 0.0
-        nearest = [span for one in nearby if one.distance_seconds <= reach for span in one.spans]
         return [
             involved_nodes.describe_contacted_node(finding, self._roles, self._leadership),
             *[involved_nodes.describe_leader(finding, self._roles, self._leadership, announced)]
             * self._has_leaders,
-            *([involved_nodes.describe_victims(nearest)] if nearest else []),
+            *map(involved_nodes.describe_victims, nearby[:1]),
         ]
 
     def _describe_roles(self, finding: Finding, announced: str) -> Iterator[str]:
@@ -206,93 +188,25 @@ class _FindingExplainer:
         if announced:
             yield f"The last node to become the {self._leadership.title}: {announced}."
 
-    def _select_most_recent_faults(self, finding: Finding) -> list[FaultSpan]:
-        """Return the faults that were active on the finding's nodes at the time of the finding.
-
-        If none was active, return only the fault on those nodes that had ended most recently, if any.
-        """
-        return _select_most_recent_spans(
-            [one for one in self._faults if _is_fault_relevant_to_finding(one, finding)], finding.at
-        )
-
-    def _group_faults(self, finding: Finding, faults_on_nodes: Sequence[FaultSpan]) -> list[_FaultGroup]:
-        """Return the faults on the finding's nodes, on the leader and elsewhere, the nearest first."""
-        at, where = finding.at, format_nodes(finding.nodes) or "the cluster"
-        groups: list[_FaultGroup] = []
-
-        def add_group(
-            spans: Sequence[FaultSpan], place: str, if_inactive: str = "The last fault before it"
-        ) -> None:
-            if spans:
-                state = "In effect" if any(one.begin <= at for one in spans) else "Starting"
-                title = f"{state if spans[0].is_active(at) else if_inactive} {place}"
-                groups.append(_FaultGroup(spans[0].compute_distance_seconds(at), title, spans))
-
-        def is_around(span: FaultSpan) -> bool:
+    def _describe_faults(self, finding: Finding, spans: Sequence[FaultSpan]) -> Iterator[str]:
+        at, where = finding.at, format_nodes(finding.nodes)
+        for span in spans:
+            state = "Earlier" if span.end < at else "In effect" if span.begin <= at else "Afterwards"
             # A fault that cuts off another node touches this one too, but is not a fault "on" it.
-            return bool(finding.nodes) and span.hit_nodes.isdisjoint(finding.nodes)
-
-        add_group([one for one in faults_on_nodes if not is_around(one)], f"on {where}")
-        add_group([one for one in faults_on_nodes if is_around(one)], f"around {where}")
-        # A fault that has just ended may matter more than an older one that still lasts.
-        ended = [one for one in self._faults if one.end < at and _is_fault_relevant_to_finding(one, finding)]
-        for last in _select_most_recent_spans([one for one in ended if not is_around(one)], at):
-            if all(one.is_active(at) and one.begin < last.end for one in faults_on_nodes):
-                add_group([last], f"on {where}", "The last fault that had ended")
-        if (later := self._select_faults_in_window(finding)) and finding.is_loss:
-            groups.append(_FaultGroup(0.0, "Before it was found missing", later))  # the loss may be as late
-        else:
-            direct = [one for one in later if not is_around(one)]
-            add_group(direct or later, f"{'on' if direct else 'around'} {where}", "Afterwards")
-        may_forward = finding.client_node and self._roles.find_role(finding.client_node, at) != DEPOSED
-        leader = self._roles.find_leader(finding.client_node, at) if may_forward else None
-        on_leader = _select_most_recent_spans([one for one in self._faults if leader in one.hit_nodes], at)
-        named = [span for group in groups for span in group.spans]
-        add_group([one for one in on_leader if one not in named], f"on the leader, {leader}")
-        # Any other fault matters to the reader only if it is at least as recent.
-        since = min(at, max((one.end for one in faults_on_nodes), default=0.0))
-        others = _select_most_recent_spans(
-            [one for one in self._faults if not _is_fault_relevant_to_finding(one, finding)], at
-        )
-        others = [one for one in others if one.end >= since and one not in on_leader]
-        add_group(others, "elsewhere", "The most recent fault was")
-        return sorted(groups, key=lambda group: group.distance_seconds)
-
-    def _describe_faults(
-        self, finding: Finding, groups: Sequence[_FaultGroup], *, is_touched: bool
-    ) -> Iterator[str]:
-        at = finding.at
-        for place, (_, title, spans) in enumerate(groups):
-            yield f"{title}: {self._format_spans(spans, at)}."
-            for span in spans[: 1 if place else _FAULTS_MAX]:
-                if finding.began is not None and finding.began < span.begin and span.end < at:
-                    yield f"The operation spanned the fault that began at {format_seconds(span.begin)}."
-                succession = leader_sentences.describe_succession(self._roles, span, at)
-                yield from filter(None, [span.mechanism, succession])
-        yield from self._describe_earlier_disk_faults(finding, groups)
-        if self._background:
-            periods = (f"{one.text}, from {format_seconds(one.begin)}" for one in self._background)
-            yield f"In the background of all faults: {'; '.join(periods)}."
+            place = f" {'around' if span.hit_nodes.isdisjoint(finding.nodes) else 'on'} {where}"
+            place = " elsewhere" if span.nodes.isdisjoint(finding.nodes) else place
+            title = "Starting" if span.requested <= at < span.begin else state
+            yield f"{title}{place * bool(where)}: {self._describe_span(span, at)}."
+            if finding.began is not None and finding.began < span.begin and span.end < at:
+                yield f"The operation spanned the fault that began at {format_seconds(span.begin)}."
+            yield from filter(
+                None, [span.mechanism, leader_sentences.describe_succession(self._roles, span, at)]
+            )
+        earlier = [one for one in self._faults if one.requested <= at]
         if not self._faults:
-            yield f"No fault took effect in this run{', apart from operator actions' * bool(self._actions)}."
-        elif not is_touched:
-            subject = "Apart from the background, no fault" if self._background else "No fault"
-            where = format_nodes(finding.nodes) or "any node"
-            yield f"{subject} had touched {where} by {format_seconds(at)}."
-
-    def _describe_earlier_disk_faults(self, finding: Finding, groups: Sequence[_FaultGroup]) -> Iterator[str]:
-        named = [span for group in groups for span in group.spans]
-        earlier = [
-            one
-            for one in reversed(self._faults)
-            if one.may_lose_data
-            and one.end < finding.at
-            and one not in named
-            and not one.hit_nodes.isdisjoint(finding.nodes)
-        ]
-        if earlier:
-            where, faults = format_nodes(finding.nodes), self._format_spans(earlier, finding.at)
-            yield f"Earlier faults that can lose data on {where}: {faults}."
+            yield "No fault took effect in this run."
+        elif all(where and one.nodes.isdisjoint(finding.nodes) for one in earlier):
+            yield f"No fault had touched {where or 'any node'} by {format_seconds(at)}."
 
     def _describe_leader_at_loss(self, finding: Finding) -> Iterator[str]:
         if finding.is_loss and self._has_peers:
@@ -300,40 +214,7 @@ class _FindingExplainer:
             if leader := self._roles.find_leader(finding.client_node, at):
                 yield f"When it was found missing, at {format_seconds(at)}, {leader} was the {title}."
 
-    def _select_faults_in_window(self, finding: Finding) -> list[FaultSpan]:
-        """Return the faults that may have caused a failure that was detected late, such as a lost write.
-
-        A fault is returned if it began after `finding.at` and overlaps `finding.window`, the period in which
-        the damage happened. It must also have hit one of the finding's nodes, unless the finding is about
-        lost data.
-        """
-        if finding.window is None:
-            return []
-        begin, end = finding.window
-        return [
-            one
-            for one in self._faults
-            if finding.at < one.requested
-            and (one.begin if one.mechanism else one.requested) <= end  # a mechanism states an exact time
-            and one.end >= begin
-            and (finding.is_loss or _is_fault_relevant_to_finding(one, finding))
-        ]
-
-    def _describe_operator_actions(self, finding: Finding, faults: Sequence[FaultSpan]) -> Iterator[str]:
-        at = finding.at
-        periods = [(at, at), *((one.begin, min(one.end, at)) for one in faults)]
-        periods += [(one.begin, one.begin) for one in self._select_faults_in_window(finding)[:1]]
-        if finding.is_loss and finding.window is not None and not self._faults:
-            periods.append(finding.window)  # an upgrade or a replacement can lose data too
-        overlapping = [
-            one
-            for one in self._actions
-            if any(one.begin <= end and begin <= one.end for begin, end in periods)
-        ]
-        if overlapping:
-            yield f"Operator action during the event or its faults: {self._format_spans(overlapping, at)}."
-        elif earlier := _select_most_recent_spans(self._actions, at):
-            yield f"The last operator action before it: {self._format_spans(earlier, at)}."
+    def _describe_client_action(self, at: float) -> Iterator[str]:
         requests = (
             begun
             for begun, ended in (self._history.pairs() if {*_CLIENT_ACTIONS} & {*self._history.fs} else ())
@@ -347,10 +228,6 @@ class _FindingExplainer:
                 f"{last.node} at {format_seconds(last.time / 1e9)}, "
                 f"{format_duration(at - last.time / 1e9)} earlier."
             )
-
-    def _format_spans(self, spans: Sequence[FaultSpan], at: float) -> str:
-        more = f"; and {len(spans) - _FAULTS_MAX} more" if len(spans) > _FAULTS_MAX else ""
-        return "; ".join(self._describe_span(one, at) for one in spans[:_FAULTS_MAX]) + more
 
     def _describe_span(self, span: FaultSpan, at: float) -> str:
         event = f"the event at {format_seconds(at)}"
@@ -393,7 +270,7 @@ class _FindingExplainer:
             for one in _select_most_recent_spans([one for one in faults if one.end < at], at)
         ]
         later = [f"next: {one.text}, from {format_seconds(one.begin)}" for one in faults if one.end >= at]
-        return "; ".join([*last, *later[:1]]) or ("none but the background" if self._background else "none")
+        return "; ".join([*last, *later[:1]]) or "none"
 
     def _describe_role_since_fault(self, node: str, at: float) -> str:
         """Return the node's role, and say so if it was the leader until its most recent fault."""
@@ -404,10 +281,6 @@ class _FindingExplainer:
         ):
             return f"{role} that led before the fault"
         return role
-
-
-def _is_fault_relevant_to_finding(span: FaultSpan, finding: Finding) -> bool:
-    return not finding.nodes or not span.nodes.isdisjoint(finding.nodes)
 
 
 def _select_most_recent_spans(spans: Sequence[FaultSpan], at: float) -> list[FaultSpan]:

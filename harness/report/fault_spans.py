@@ -126,12 +126,6 @@ def list_fault_spans(
     return sorted(spans, key=lambda span: span.begin)
 
 
-def select_background(faults: Sequence[FaultSpan]) -> list[FaultSpan]:
-    """Return the ambient faults that were in effect whenever another kind of fault began, if any did."""
-    starts = [one.requested for one in faults if not one.is_ambient]
-    return [one for one in faults if one.is_ambient and starts and all(map(one.is_active, starts))]
-
-
 def _has_missed(fault: Fault) -> bool:
     kind, record = fault.kind_definition, fault.record
     # An action that no node completed may have been interrupted by a fault, and a power cut ends the

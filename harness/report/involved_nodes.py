@@ -6,7 +6,6 @@ of the three is presented as the faulty one.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import NamedTuple
 
 from splitbrain.harness.faults.wording import format_nodes
@@ -61,8 +60,7 @@ def describe_leader(
     return InvolvedNode(label, _UNKNOWN, age)
 
 
-def describe_victims(faults: Sequence[FaultSpan]) -> InvolvedNode:
-    """Name the nodes that `faults` hit. A fault that cuts off one node counts for that node alone."""
-    nodes = {node for one in faults for node in one.hit_nodes}
-    label = f"Hit by the nearest fault{'s' * (len(faults) > 1)}"
-    return InvolvedNode(label, format_nodes(sorted(nodes)) or _UNKNOWN, is_victim=True)
+def describe_victims(fault: FaultSpan) -> InvolvedNode:
+    """Name the nodes that a fault hit. One that cuts off one node counts for that node alone."""
+    names = format_nodes(sorted(fault.hit_nodes))
+    return InvolvedNode("Hit by the nearest fault", names or _UNKNOWN, is_victim=True)

@@ -91,7 +91,7 @@ def test_the_node_of_a_routing_client_is_not_said_to_answer(story: Story) -> Non
     assert "the system served “read 1” on key r1 for a client on n2" in event
     assert nodes.startswith("The client talked to: not known")
     assert "The last node to become the primary: n1 (before the workload began)." in nodes
-    assert fault.startswith("The last fault before it on the cluster: pause of n1")
+    assert fault.startswith("Earlier: pause of n1")
 
 
 @pytest.mark.parametrize(("term", "is_reused"), [(1, True), (2, True), (3, False)])
@@ -158,7 +158,7 @@ def test_the_clients_node_the_leader_and_the_victim_are_told_apart(story: Story)
         "Leader at 5.000 s: n1. Hit by the nearest fault: n3."
     )
     assert nearest.startswith("In effect around n2: partition of n3 from n1 n2")
-    assert on_leader.startswith("The last fault before it on the leader, n1: pause of n1")
+    assert on_leader.startswith("Earlier elsewhere: pause of n1 (n1 was the leader)")
     assert "via n2 read 1" in explained.finding.reason
     assert "<dt>Hit by the nearest fault</dt><dd>n3</dd>" in report.write(story.directory).read_text()
 
@@ -176,7 +176,9 @@ def test_a_fault_just_before_a_lost_write_is_among_the_nearest(story: Story) -> 
     story.call(1, "n1", "add", 1)
     story.inject("pause", 6, 7, nodes=["n2"])
     story.call(9, "n3", "read", None, [])
-    assert story.explain(SetFull())[1].endswith("Hit by the nearest faults: n1 n2.")
+    _, nodes, before, later = story.explain(SetFull())
+    assert nodes.endswith("Hit by the nearest fault: n1.")
+    assert before.startswith("Earlier on n1: kill") and later.startswith("Afterwards elsewhere: pause of n2")
 
 
 def test_a_fault_that_never_completed_has_no_known_victim(story: Story) -> None:
@@ -307,7 +309,7 @@ def test_a_divergence_is_dated_by_an_earlier_contradiction_of_its_node(story: St
     verdict = Verdict(checker="revisions", valid="invalid", summary=shared.summary, evidence=[shared])
     first, second, *_ = story.explain(Replicas(), SimpleNamespace(name="revisions", check=lambda _: verdict))
     assert ("via n3 and n1 already contradicted each other at 4.000 s" in first) == (node == "n3")
-    assert second.startswith(f"The last fault before it on n3: {fault}")
+    assert second.startswith(f"Earlier on n3: {fault}")
 
 
 @pytest.mark.parametrize(
@@ -323,15 +325,15 @@ def test_a_constant_fault_is_only_the_background_of_a_short_one(story: Story, ki
     story.read_stale_value(5, "n2")
     _, nodes, nearest, background = story.explain()
     assert nodes.endswith("Hit by the nearest fault: n2.")
-    assert nearest.startswith("The last fault before it on n2: pause of n2")
-    assert background.startswith(f"In the background of all faults: {kind} fault")
+    assert nearest.startswith("Earlier on n2: pause of n2")
+    assert background.startswith(f"In effect on n2: {kind} fault")
 
 
 def test_a_long_partition_does_not_hide_a_kill_that_has_just_ended(story: Story) -> None:
     story.inject("partition", 1, 20, cut=[["n3", "n1"], ["n1", "n3"], ["n3", "n2"], ["n2", "n3"]])
     story.inject("kill", 2, 4.9, nodes=["n2"])
     story.read_stale_value(5, "n2")
-    assert story.explain()[3].startswith("The last fault that had ended on n2: kill of n2")
+    assert story.explain()[3].startswith("Earlier on n2: kill of n2")
 
 
 def test_a_loss_names_the_leader_that_lacked_the_write(story: Story) -> None:

@@ -110,7 +110,9 @@ def test_a_loss_names_the_fault_between_the_last_sighting_and_the_first_miss(sto
     first, _, *context = story.explain(SetFull())
     assert first.endswith("It was still read via n2 at 4.000 s, and was found missing via n3 at 7.000 s.")
     assert context == [
-        "Before it was found missing: kill of n1 n2 n3, from 5.000 s to 6.000 s, which began 4.00 s "
+        "Afterwards on n1: pause of n1, from 2.000 s to 3.000 s, which began 1.00 s "
+        "after the event at 1.000 s.",
+        "Afterwards on n1: kill of n1 n2 n3, from 5.000 s to 6.000 s, which began 4.00 s "
         "after the event at 1.000 s.",
         "No fault had touched n1 by 1.000 s.",
     ]
@@ -159,12 +161,14 @@ def test_a_fault_of_an_unknown_kind_and_the_action_that_it_overlapped_are_named(
     story.inject("gremlin", 3, 4, nodes=["n2"])
     story.read_stale_value(5, "n2")
     assert story.explain()[2:] == [
-        "The last fault before it on n2: gremlin fault on n2, from 3.000 s to 4.000 s, "
+        "Earlier on n2: gremlin fault on n2, from 3.000 s to 4.000 s, "
         "which ended 1.00 s "
         "before the event at 5.000 s.",
-        "Operator action during the event or its faults: "
-        "maintenance (defragmentation) on n2, from 2.000 s to 3.500 s, "
+        "Earlier on n2: maintenance (defragmentation) on n2, from 2.000 s to 3.500 s, "
         "which ended 1.50 s "
+        "before the event at 5.000 s.",
+        "Earlier elsewhere: maintenance (snapshot) on n1, from 0.500 s to 0.500 s, "
+        "which ended 4.50 s "
         "before the event at 5.000 s.",
     ]
 
@@ -187,7 +191,7 @@ def test_each_form_of_fault_is_found_on_the_nodes_that_it_touched(
     story.inject(kind, 3, 4, **value)
     story.read_stale_value(5, "n2")
     place = "around" if kind == "crash-point" else "on"  # its victim is n1
-    assert story.explain()[2].startswith(f"The last fault before it {place} n2: {text}, from 3.000 s")
+    assert story.explain()[2].startswith(f"Earlier {place} n2: {text}, from 3.000 s")
 
 
 def test_a_fault_at_a_system_call_begins_when_it_fires(story: Story) -> None:
@@ -232,11 +236,11 @@ def test_a_fault_at_a_system_call_ends_with_its_hold_or_the_restart(story: Story
     story.inject("syscall", 3, 6, stop, nodes=["n2"], action="hold-kill", boot=0.1)
     story.read_stale_value(5, "n2")
     _, nodes, fault, *_ = story.explain()
-    assert fault.startswith("The last fault before it on n2") and f"from 4.500 s to {end} s" in fault
+    assert fault.startswith("Earlier on n2") and f"from 4.500 s to {end} s" in fault
     assert "Leader at 5.000 s: n1 (the system had named n1 200 ms earlier)." in nodes
 
 
-@pytest.mark.parametrize(("restarted", "title"), [([], "The last fault"), (["n2"], "In effect")])
+@pytest.mark.parametrize(("restarted", "title"), [([], "Earlier"), (["n2"], "In effect")])
 def test_a_kill_at_a_call_lasts_while_its_node_is_down_and_has_its_failover(story: Story, restarted, title):
     stop = {"nodes": restarted, "fired": {"n2": {"after": 0.5, "killed": True}}}
     story.inject("syscall", 3, 6, stop, nodes=["n2"], action="kill", boot=0.1)
@@ -256,18 +260,18 @@ def test_earlier_power_cuts_of_the_node_are_named_too(story: Story) -> None:
         story.inject(kind, at, at + 0.5, nodes=[node])
     story.read_stale_value(5, "n2")
     assert story.explain()[-1] == (
-        "Earlier faults that can lose data on n2: power cut of n2, from 1.000 s to 1.500 s, "
+        "Earlier on n2: power cut of n2, from 1.000 s to 1.500 s, "
         "which ended 3.50 s before the event at 5.000 s."
     )
 
 
-@pytest.mark.parametrize(("written", "nearest"), [(4.1, "The last fault before it"), (7.9, "Afterwards")])
+@pytest.mark.parametrize(("written", "nearest"), [(4.1, "Earlier"), (7.9, "Afterwards")])
 def test_the_nearest_fault_comes_first(story: Story, written: float, nearest: str) -> None:
     story.inject("kill", 3, 4, nodes=["n3"])
     story.call(written, "n1", "write", 5, key="r2")
     story.inject("kill", 8, 9, nodes=["n3"])
     story.compare(r2={"n1": [5, 6], "n2": [5, 6], "n3": [None, 0]})
-    _, first, _ = story.explain(Replicas())
+    _, first, *_ = story.explain(Replicas())
     assert first.startswith(nearest)
 
 
@@ -327,13 +331,15 @@ def test_a_divergence_outranks_stale_reads_and_is_traced_to_its_node_and_write(s
         r0={"n1": [3, 9], "n2": [3, 9], "n3": [6, 7]}, r2={"n1": [5, 6], "n2": [5, 6], "n3": [None, 0]}
     )
     sentences = story.explain(Linearizable("cas-register"), Replicas())
-    assert sentences[3].startswith("First wrong event (Stale reads): At 12.000 s")
-    assert sentences[:3] == [
+    assert sentences[4].startswith("First wrong event (Stale reads): At 12.000 s")
+    assert sentences[:4] == [
         "Most serious (Replicas have diverged): n3 differs from the other replicas: "
         "at the end, key r2 is missing on n3, but "
         "5 (version 6) on n1 n2. The newest of these values is from “write 5” on key r2, acknowledged via n1 "
         "at 8.000 s. 2 keys differ, and this one has the oldest known difference among them.",
         "Afterwards on n3: kill of n3, from 8.010 s to 8.500 s, which began 10.0 ms "
+        "after the event at 8.000 s.",
+        "Afterwards elsewhere: pause of n1, from 11.000 s to 13.000 s, which began 3.00 s "
         "after the event at 8.000 s.",
         "No fault had touched n3 by 8.000 s.",
     ]
@@ -367,7 +373,7 @@ def test_a_crash_is_explained_and_a_valid_run_is_not(story: Story) -> None:
     )
     assert story.explain(problems=[crash]) == [
         "First wrong event: At 3.250 s, n2 exited by itself.",
-        "The last fault before it on n2: power cut of n2, from 2.000 s to 3.000 s, "
+        "Earlier on n2: power cut of n2, from 2.000 s to 3.000 s, "
         "which ended 250 ms "
         "before the event at 3.250 s.",
     ]
