@@ -94,7 +94,7 @@ class Discovery:
         else:
             summary = (
                 f"After {round(self.bound, 1):g} s without a change, lookups returned exactly the running "
-                f"instances in all {pluralize(check.judged, 'check')}"
+                f"instances in {'all ' * (check.judged != 1)}{pluralize(check.judged, 'check')}"
             )
             if check.vanished:
                 summary += f". Instances of dead agents disappeared within {max(check.vanished):.1f} s"

@@ -68,7 +68,7 @@ def test_what_is_wrong_is_named(recorded: Recorded, rows: tuple[list[Row], ...],
 def test_the_services_of_the_dead_go_and_how_soon_is_told(recorded: Recorded) -> None:
     verdict = judged(recorded, change(1, "register", "a"), kill(2), look(4, "a"), look(7, ""))
     assert verdict.valid == "valid"
-    assert verdict.summary.endswith("checks. Instances of dead agents disappeared within 2.0 s.")
+    assert verdict.summary.endswith("in 1 check. Instances of dead agents disappeared within 2.0 s.")
 
 
 def test_whose_change_has_no_answer_may_run_or_not(recorded: Recorded) -> None:
