@@ -62,8 +62,8 @@ from splitbrain.harness.faults.timeline import (
     list_injected_faults,
     merge_fault_intervals,
 )
-from splitbrain.harness.faults.wording import pluralize
 from splitbrain.harness.history import History
+from splitbrain.harness.terminal import pluralize
 from splitbrain.harness.verdict import (
     FINDINGS,
     OVERTIME,

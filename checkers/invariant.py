@@ -52,9 +52,9 @@ from splitbrain.checkers._invariant.run import Result as Result
 from splitbrain.checkers._invariant.violations import find_violations, list_unfinished_work
 from splitbrain.checkers.evidence.requirement import Finding, ObservedRun, Requirement
 from splitbrain.harness.faults.timeline import list_cluster_fault_states
-from splitbrain.harness.faults.wording import pluralize
 from splitbrain.harness.history import History
 from splitbrain.harness.judge.recovery import describe_declines, find_lasting_declines
+from splitbrain.harness.terminal import pluralize
 from splitbrain.harness.verdict import LATE, UNTESTED, Evidence, Verdict
 
 _DECLINES_MAX = 20

@@ -46,8 +46,8 @@ from splitbrain.checkers._common.time_bounds import build_lateness_excuse_detail
 from splitbrain.harness.faults.kinds import FaultKind
 from splitbrain.harness.faults.operations import find_first_start
 from splitbrain.harness.faults.timeline import find_last_heal_time_ns
-from splitbrain.harness.faults.wording import inflect
 from splitbrain.harness.history import History
+from splitbrain.harness.terminal import inflect
 from splitbrain.harness.verdict import Evidence, Verdict
 
 _EARLY = "early expiry"

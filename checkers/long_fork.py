@@ -26,8 +26,8 @@ from itertools import pairwise
 from typing import Any
 
 from splitbrain.checkers._common import describe
-from splitbrain.harness.faults.wording import inflect
 from splitbrain.harness.history import OK, History
+from splitbrain.harness.terminal import inflect
 from splitbrain.harness.verdict import Evidence, Verdict
 
 EVIDENCE_MAX = 5

@@ -24,8 +24,8 @@ from dataclasses import dataclass
 from splitbrain.checkers._common.absences import Absence, list_absences, merge_equal_periods
 from splitbrain.checkers._common.outages import OutageFinder
 from splitbrain.checkers.service_account import Service, get_service_account
-from splitbrain.harness.faults.wording import pluralize
 from splitbrain.harness.history import History
+from splitbrain.harness.terminal import pluralize
 from splitbrain.harness.verdict import Evidence, Verdict
 
 _TAKEOVER_SECONDS_MIN, _TAKEOVER_ATTEMPTS_MIN = 2.0, 3

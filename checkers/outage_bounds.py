@@ -28,10 +28,10 @@ from splitbrain.checkers._common.absences import Absence, PromisedAbsences, list
 from splitbrain.checkers._common.outages import OutageFinder
 from splitbrain.checkers.service_account import ERROR, UNCOUNTED, Attempts, get_service_account
 from splitbrain.harness import verdict as keys
-from splitbrain.harness.faults.wording import pluralize
 from splitbrain.harness.history import History
 from splitbrain.harness.records.availability import TESTED_ENTRIES, AvailabilityPromise, OutageBound
 from splitbrain.harness.records.options import Options
+from splitbrain.harness.terminal import pluralize
 from splitbrain.harness.verdict import Evidence, Verdict
 
 _CALM_REQUESTS = 5

@@ -27,10 +27,10 @@ from typing import Any, Literal
 from splitbrain.checkers._common.absences import Absence, PromisedAbsences, list_hosts
 from splitbrain.checkers._common.outages import Outage, OutageFinder
 from splitbrain.checkers.service_account import ERROR, get_service_account
-from splitbrain.harness.faults.wording import pluralize
 from splitbrain.harness.history import History
 from splitbrain.harness.records.availability import TARGETS, TESTED_ENTRIES, AvailabilityPromise
 from splitbrain.harness.records.options import Options
+from splitbrain.harness.terminal import pluralize
 from splitbrain.harness.verdict import MISSED_DEADLINE, OUTAGE_PROVEN_AT, TESTED, UNTESTED, Evidence, Verdict
 
 PROOF_SECONDS = 3.0

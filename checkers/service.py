@@ -50,9 +50,9 @@ from splitbrain.checkers.service_record import (
     select_requests,
 )
 from splitbrain.harness.faults.timeline import Fault
-from splitbrain.harness.faults.wording import pluralize
 from splitbrain.harness.history import History
 from splitbrain.harness.judge.recovery import ATTEMPTS_MIN
+from splitbrain.harness.terminal import pluralize
 from splitbrain.harness.verdict import (
     CONTROL_SECONDS,
     MISSED_DEADLINE,

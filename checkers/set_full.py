@@ -47,8 +47,8 @@ from splitbrain.checkers._common.values import from_hashable, make_hashable
 from splitbrain.checkers.convergence import DIVERGED, Deadline, FinalReads, Read, advise_on_lag
 from splitbrain.harness.faults.operations import is_fault_operation
 from splitbrain.harness.faults.timeline import is_any_node_away, list_cluster_fault_states
-from splitbrain.harness.faults.wording import inflect
 from splitbrain.harness.history import History, Op
+from splitbrain.harness.terminal import inflect
 from splitbrain.harness.verdict import (
     NEVER_SEEN_AGAIN,
     Evidence,

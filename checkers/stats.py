@@ -24,8 +24,8 @@ from typing import Any
 import numpy as np
 
 from splitbrain.harness.errors import ErrorCode
-from splitbrain.harness.faults.wording import inflect
 from splitbrain.harness.history import FAIL, INFO, OK, OPEN, History
+from splitbrain.harness.terminal import inflect
 from splitbrain.harness.verdict import Validity, Verdict
 
 _OUTCOMES = {"ok": OK, "fail": FAIL, "info": INFO, "open": OPEN}

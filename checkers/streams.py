@@ -39,8 +39,8 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from splitbrain.checkers._common import describe
-from splitbrain.harness.faults.wording import pluralize
 from splitbrain.harness.history import History, Op
+from splitbrain.harness.terminal import pluralize
 from splitbrain.harness.verdict import CONTROLLED, Evidence, Validity, Verdict
 
 _PUBLISHES = ("publish", "flush")

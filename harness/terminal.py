@@ -28,6 +28,16 @@ def make_lines_printable(text: str) -> str:
     return re.sub(r"[^\n\t]+", lambda match: make_printable(match[0]), text)
 
 
+def inflect(noun: str, number: int) -> str:
+    """Return the form of a regular noun that follows `number`."""
+    return noun if number == 1 else f"{noun}s"
+
+
+def pluralize(number: int, thing: str) -> str:
+    """Return a number with its noun, such as "1 run" or "2 runs"."""
+    return f"{number:,} {inflect(thing, number)}"
+
+
 def start_sentence(text: str) -> str:
     """Capitalize the first word, unless it is a name such as `n1`, `chaos/store.toml` or `etcdctl:`."""
     is_word = re.match(r"[a-z][a-z'’-]*[,;.]?(?:\s|$)", text)

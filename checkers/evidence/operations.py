@@ -37,9 +37,9 @@ from splitbrain.checkers.evidence.requirement import (
 )
 from splitbrain.checkers.service_account import DECLINES, classify_attempts
 from splitbrain.harness.errors import ErrorCode
-from splitbrain.harness.faults.wording import pluralize
 from splitbrain.harness.history import Op
 from splitbrain.harness.judge import recovery
+from splitbrain.harness.terminal import pluralize
 
 WRITING_TRANSACTION = "writing txn"
 

@@ -18,8 +18,8 @@ from splitbrain.checkers.evidence.requirement import (
     Progress,
     Requirement,
 )
-from splitbrain.harness.faults.wording import pluralize
 from splitbrain.harness.history import Op
+from splitbrain.harness.terminal import pluralize
 
 Access = tuple[str, Hashable, Iterable[Any]]
 """("w", key, values written) or ("r", key, values seen). None is no value."""

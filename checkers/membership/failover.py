@@ -45,8 +45,8 @@ from splitbrain.checkers.membership._instances import (
     get_target_node,
 )
 from splitbrain.checkers.membership._membership import MembershipHistory, StablePeriod
-from splitbrain.harness.faults.wording import pluralize
 from splitbrain.harness.history import History, Op
+from splitbrain.harness.terminal import pluralize
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, pick_most_severe_validity
 
 EVIDENCE_MAX = 5

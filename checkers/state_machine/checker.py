@@ -21,8 +21,8 @@ from splitbrain.harness.faults.operations import (
     is_fault_operation,
     is_fault_start,
 )
-from splitbrain.harness.faults.wording import inflect
 from splitbrain.harness.history import History, Op
+from splitbrain.harness.terminal import inflect
 from splitbrain.harness.verdict import Evidence, Validity, Verdict
 
 EVIDENCE_MAX = 3

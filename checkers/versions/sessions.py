@@ -61,8 +61,8 @@ from splitbrain.checkers.versions._versions import (
     find_version_number_conflicts,
     infer_versions,
 )
-from splitbrain.harness.faults.wording import inflect
 from splitbrain.harness.history import OK, History
+from splitbrain.harness.terminal import inflect
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, pick_most_severe_validity
 
 if TYPE_CHECKING:

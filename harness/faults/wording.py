@@ -6,16 +6,6 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 
 
-def inflect(noun: str, number: int) -> str:
-    """Return the form of a regular noun that follows `number`."""
-    return noun if number == 1 else f"{noun}s"
-
-
-def pluralize(number: int, thing: str) -> str:
-    """Return a number with its noun, such as "1 run" or "2 runs"."""
-    return f"{number:,} {inflect(thing, number)}"
-
-
 def format_nodes(nodes: Sequence[str]) -> str:
     """Join the names of nodes, and abbreviate a long list."""
     return " ".join(nodes) if len(nodes) <= 6 else f"{' '.join(nodes[:2])} … {nodes[-1]} ({len(nodes)} nodes)"

@@ -14,7 +14,6 @@ from splitbrain.harness.faults.wording import describe_partition as describe_par
 from splitbrain.harness.faults.wording import format_duration as format_duration
 from splitbrain.harness.faults.wording import format_nodes
 from splitbrain.harness.faults.wording import format_seconds as format_seconds
-from splitbrain.harness.faults.wording import pluralize as pluralize
 from splitbrain.harness.history import OK, OPEN, Op
 from splitbrain.harness.report.outage_evidence import find_outage_evidence
 from splitbrain.harness.store import Outcome, Results, TestRecord
@@ -24,6 +23,7 @@ from splitbrain.harness.store.anomalies import (
 )
 from splitbrain.harness.store.failures import list_all_failures, list_problem_failures
 from splitbrain.harness.store.signatures import list_red_failures
+from splitbrain.harness.terminal import pluralize as pluralize
 from splitbrain.harness.terminal import start_sentence
 from splitbrain.harness.verdict import Excuse, Verdict
 

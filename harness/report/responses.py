@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import NamedTuple
 
 from splitbrain.harness.faults.operations import is_fault_start
-from splitbrain.harness.faults.wording import pluralize
 from splitbrain.harness.history import History
 from splitbrain.harness.judge.responses import DOUBTED_CODES, name_operation
 from splitbrain.harness.records.masks import mask_variables
@@ -20,7 +19,7 @@ from splitbrain.harness.report import run_files
 from splitbrain.harness.report.run_files import StoredRun
 from splitbrain.harness.store import FAILED, KEPT, Results, StoreError, read_test_record
 from splitbrain.harness.store.chosen_load import describe_chosen_load
-from splitbrain.harness.terminal import make_printable
+from splitbrain.harness.terminal import make_printable, pluralize
 
 FORMS_MAX = 6
 """How many forms are listed for each operation and outcome."""
