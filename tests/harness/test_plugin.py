@@ -87,8 +87,12 @@ def test_a_run_ends_with_a_verdict_a_report_and_everything_in_the_store(
         assert cli.main(["check", str(path)]) == 0
         out = capsys.readouterr().out
         verdict, *outages, tested = out.splitlines()
-        # The kill of all nodes lasts about as long as the shortest outage that is shown.
-        assert all(line.startswith("  outage: After n1 n2 n3 n4 n5 were killed") for line in outages), out
+        # Whether there is an outage depends on how the faults overlap. Its counts are those of one side.
+        sides = [side for fault in get_fault_statistics(judged) for side in fault["sides"]]
+        counts = [f"whole fault, {side['ok']} of {side['begun']} of them" for side in sides]
+        assert all(
+            line.startswith("  outage: ") and any(one in line for one in counts) for line in outages
+        ), out
         assert ": valid" in verdict and "succeeded after the last heal: add, read." in tested
 
 
