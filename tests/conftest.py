@@ -37,6 +37,7 @@ GROUPS = (
     "harness/report/test_browser.py",
     "harness/campaigns/index/test_browser.py",
     "harness/campaigns/index/test_bugs.py",
+    "harness/campaigns/index/test_links.py",
     "harness/run/test_codes.py",
     "harness/simulation/test_sweep.py",
     "impl/commands/test_commands.py",

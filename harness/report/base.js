@@ -1,5 +1,5 @@
 "use strict";
-// Shared by all pages: the button beside a command copies it.
+// Shared by all pages: the button beside a command copies it, and links work in store/latest too.
 (() => {
   async function copy(button) {
     const code = button.closest(".command").querySelector("code");
@@ -18,4 +18,12 @@
     const button = event.target.closest?.(".command button");
     if (button) copy(button);
   });
+
+  // store/latest is one level higher than the run that it names. store/TEST/latest is not.
+  const run = document.querySelector('header a[href*="?night-of="]')?.search.replace("?night-of=", "");
+  const path = decodeURIComponent(location.pathname), latest = /\/latest\/(?=(portability\/)?report\.html$)/;
+  if (run && latest.test(path) && !path.includes(`/${decodeURIComponent(run).split("/")[0]}/latest/`)) {
+    const own = new URL(location.pathname.replace(latest, `/${run}/`), location.href);
+    for (const link of document.querySelectorAll('a[href^="../"]')) link.href = new URL(link.getAttribute("href"), own);
+  }
 })();

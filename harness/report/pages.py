@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import base64
 import hashlib
+import os
 import re
 from collections.abc import Mapping
 from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
+from urllib.parse import quote
 
 from splitbrain.harness.report import formatting
 from splitbrain.harness.report.markdown import CODE_SPAN
-from splitbrain.harness.store import paths
+from splitbrain.harness.store import ownership, paths
 from splitbrain.harness.store.anomalies import relabel_stale_compare_and_set
 from splitbrain.harness.terminal import make_lines_printable
 
@@ -63,6 +65,23 @@ def render(
             **content,
         )
     )
+
+
+def find_store_links(directory: Path) -> dict[str, str]:
+    """Return the links from the report in `directory` to its night and to the index, if it is in a store.
+
+    A run gets its night after its report is written, so the index forwards that link.
+    """
+    directory = directory.resolve()
+    run = directory.parent if directory.name == "portability" else directory
+    if not ownership.is_run(run):
+        return {}
+    root = run.parent.parent
+    outer = [path for path in root.parents[:2] if root in ownership.list_inner_stores(path)]
+    store = next(filter(ownership.is_marked, outer), root)
+    index = os.path.relpath(store / "index.html", directory)
+    night = {"Its night": f"{index}?night-of={quote(f'{run.parent.name}/{run.name}')}"}
+    return (night if store == root else {}) | {"Index": index}
 
 
 def compile_report_templates() -> None:

@@ -103,6 +103,7 @@ def _render(analysis: Analysis, *, has_issue: bool, has_logs: bool) -> str:
         logs_file="" if has_logs else LOGS,
         cited_lines=[str(line)[: key_log_lines.LINE_LENGTH_MAX] for line in cited],
         run=run,
+        store_links=pages.find_store_links(run.directory),
         test=run.test,
         results=run.results,
         excuses=formatting.group_by_excuse(run.results) if run.results else {},

@@ -58,8 +58,11 @@ def format_published_command(record: TestRecord, directory: Path) -> str:
 
 
 def make_command_portable(record: TestRecord, directory: Path) -> list[str]:
-    """Return a run's command without this machine's paths, as far as it can do without them."""
-    command = [*record.command]
+    """Return a run's command without this machine's paths, as far as it can do without them.
+
+    It lacks `--trust`, because the reader of a page may not know who made the run.
+    """
+    command = [word for word in record.command if word != "--trust"]
     if command[1:3] == ["-m", "splitbrain.harness.cli"]:
         command[:3] = ["splitbrain"]
     elif command and Path(command[0]).name == "splitbrain":

@@ -14,7 +14,7 @@ import msgspec
 import pytest
 
 from splitbrain.harness import registry, store, trust
-from splitbrain.harness.campaigns.index.view import suggest_command
+from splitbrain.harness.campaigns.index.suggestions import suggest_reruns
 from splitbrain.harness.cli import main
 from splitbrain.harness.report import embedded_run
 from splitbrain.harness.scenarios.scenario import Fault, Scenario, check_trust, encode, suggest_trust_flag
@@ -473,7 +473,7 @@ def test_an_index_mentions_trust_but_leaves_it_out_of_the_command():
     run = Path(stored_run(RUN, agent=["theirs"]))
     scenario(run / "scenario.json", agent=["theirs"])
     digest = SimpleNamespace(run=RUN.removeprefix("store/"), outcome="invalid")
-    step = suggest_command(Path("store"), SimpleNamespace(runs=[digest], last=digest))
+    *_, step = suggest_reruns(Path("store"), [digest])
     assert step.command == f"splitbrain shrink {RUN}/scenario.json"
     assert "if you made this run" in step.title
 

@@ -1,6 +1,6 @@
 """Writes the index of a store after each run: a page for each night, and files for CI systems.
 
-    store/index.html            the page of the last night (`harness.campaigns.index.page`)
+    store/index.html            the last night and what still fails (`harness.campaigns.index.page`)
     store/junit.xml             the last night for CI systems
     store/summary.md            the last night for a pull request
     store/nights/<night>/       the same three files for each night, as of that night

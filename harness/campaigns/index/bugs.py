@@ -35,8 +35,6 @@ from splitbrain.harness.store import FAILED, KEPT
 IntArray: TypeAlias = NDArray[np.int64]
 
 CHANCE = proof.FIX_ERROR
-LATELY = 30
-"""How many of the latest runs are listed for each bug."""
 
 Status = Literal["new", "back", "ongoing", "fixed", "not seen", "not looked for"]
 """The state of a bug at the end of a night:
@@ -74,10 +72,8 @@ class Bug:
     """The first run after `last` that could have shown the bug."""
     quiet: int
     """How many runs after `last` could have shown the bug."""
-    chance: float
-    """The probability of that many clean runs if the bug were still there."""
-    lately: Sequence[tuple[RunSummary, bool]]
-    """The last runs that could show it, and whether they did."""
+    last_runs: Sequence[RunSummary]
+    """The runs that showed it in the night of `last`."""
     fixed_in: str
     """The night in which the bug was declared fixed, or ""."""
     required: int = 0
@@ -225,7 +221,6 @@ def _build_bug(
         since_fix.append(later)
     begun, last, again = since_fix[0], shows[-1], since_fix != shows
     streak = _measure_streak(candidates, tests, since_fix, len(tries))
-    lately = range(max(0, len(tries) - LATELY), len(tries))
     in_earlier_nights = [candidates[at] for at in since_fix if candidates[at].night != night.name]
     first_run, last_run = runs[tries[begun]], runs[tries[last]]
     status: Status
@@ -251,8 +246,7 @@ def _build_bug(
         tried=last - begun + 1,
         silent=candidates[streak.clean[0]] if streak.clean else None,
         quiet=len(streak.clean),
-        chance=(1 - proof.compute_lower_bound(streak.failures, streak.runs)) ** len(streak.clean),
-        lately=[(runs[tries[at]], at in shows[-LATELY:]) for at in lately],
+        last_runs=[candidates[at] for at in shows if candidates[at].night == last_run.night],
         fixed_in=candidates[streak.clean[streak.required - 1]].night if streak.proves_fix else "",
         required=streak.required,
         was_red_before=status == "ongoing"

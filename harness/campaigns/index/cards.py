@@ -14,12 +14,8 @@ from splitbrain.harness.campaigns.index.ended_waits import EndedWait, list_ended
 from splitbrain.harness.campaigns.index.hunt_doubts import HuntDoubt
 from splitbrain.harness.campaigns.index.listing import HEADINGS, ListedFailure, Sighting
 from splitbrain.harness.campaigns.index.stories import read_story_lines
-from splitbrain.harness.campaigns.index.view import (
-    NightView,
-    SuggestedCommand,
-    suggest_command,
-    suggest_commands,
-)
+from splitbrain.harness.campaigns.index.suggestions import SuggestedCommand, suggest, suggest_reruns
+from splitbrain.harness.campaigns.index.view import NightView
 from splitbrain.harness.records.failure_kinds import format_title
 from splitbrain.harness.report.formatting import OUTCOME_NAMES, pluralize
 from splitbrain.harness.report.trust_advice import TRUST_ADVICE
@@ -28,6 +24,8 @@ from splitbrain.harness.store.kept_tally import KeptTally
 from splitbrain.harness.store.run_directory import UNCONFIRMED_IMAGE
 
 FIXED, NO_VERDICT, NOT_SEEN = "Fixed", "No verdict", "Not seen this time"
+SEEN_BEFORE, EARLIER = "Seen before", "Failed earlier"
+_ORDER = (HEADINGS["new"], HEADINGS["back again"], SEEN_BEFORE, EARLIER, HEADINGS["open"], NO_VERDICT)
 _TITLE_LENGTH_MAX = 100
 _RECENT_NIGHTS = 10
 """For how many nights a fix has a card."""
@@ -53,21 +51,16 @@ class Card:
     keys: Sequence[str] = ()
     commands: Sequence[SuggestedCommand] = ()
     runs: Sequence[RunSummary] = ()
-    history: Bug | None = None
-    is_red: bool = False
     origin: str = ""
-    """Where a hunt found the failure, such as "in a random trial"."""
-
-    def list_lines(self, label: str) -> list[str]:
-        """Return the story's lines with a label such as "Seen", without the label."""
-        return [line.partition(": ")[2] for line in self.story if line.startswith(f"{label}: ")]
+    """Which run showed the failure. Only the cards of the first screen have it."""
 
 
 def build_sections(view: NightView) -> dict[str, list[Card]]:
     """Return the cards under each heading that has any."""
-    sections: dict[str, list[Card]] = {name: [] for name in (*HEADINGS.values(), NO_VERDICT, FIXED, NOT_SEEN)}
+    sections: dict[str, list[Card]] = {name: [] for name in (*_ORDER, NOT_SEEN, FIXED)}
     for failure in view.failures:
-        sections[HEADINGS[failure.status]].append(_build_failure_card(view, failure))
+        heading = SEEN_BEFORE if failure.is_unresolved else HEADINGS[failure.status]
+        sections[heading].append(_build_failure_card(view, failure))
     for tally in view.kept:
         if tally.kept.stale:
             sections[NO_VERDICT].append(_build_kept_card(tally))
@@ -79,15 +72,17 @@ def build_sections(view: NightView) -> dict[str, list[Card]]:
     sections[NO_VERDICT] += [_build_hunt_card(view, doubt) for hunt in view.hunts for doubt in hunt.undecided]
     sections[NO_VERDICT] += [_build_wait_card(view, wait) for wait in waits.values()]
     sections[NO_VERDICT] += [_build_doubt_card(view, bug) for bug in doubts]
+    recent = view.recent_failures
     for bug in view.absent_failures:
-        if not is_old_fix(view, bug):
-            sections[FIXED if bug.status == "fixed" else NOT_SEEN].append(_build_absent_card(view, bug))
+        if bug in recent and not view.has_passed_since(bug):
+            badge = f"stands since {words.format_day(bug.first.night)}"
+            sections[EARLIER].append(_build_absent_card(view, bug, badge, is_recent=True))
+        elif bug.status != "fixed":
+            sections[NOT_SEEN].append(_build_absent_card(view, bug, "not seen", is_recent=bug in recent))
+        elif bug.fixed_in >= view.nights[-_RECENT_NIGHTS:][0].name:
+            sections[FIXED].append(_build_absent_card(view, bug, "fixed", is_recent=False))
     sections["Portability"] = [_build_portability_card(view, found) for found in view.portability_findings]
     return {heading: cards for heading, cards in sections.items() if cards}
-
-
-def is_old_fix(view: NightView, bug: Bug) -> bool:
-    return bug.status == "fixed" and bug.fixed_in < view.nights[-_RECENT_NIGHTS:][0].name
 
 
 def _build_failure_card(view: NightView, failure: ListedFailure) -> Card:
@@ -112,29 +107,37 @@ def _build_failure_card(view: NightView, failure: ListedFailure) -> Card:
     links = _list_links(view, failure.main, "Start with this report")
     if group and group.fails_without_faults and group.control and group.control.folder != failure.main.run:
         links += _link_report(view, str(group.control.folder), "The run without faults")
+    commands = [*suggest_reruns(root, failure.runs, group)] if failure.status != "open" else []
+    if keep := failure.format_keep_command(root, kept=[tally.kept for tally in view.kept]):
+        commands.append(suggest("Keep it, so that it is no longer red", keep, root / failure.main.run))
+    since = f"failing since {words.format_day(history.first.night)}" if history else ""
     return Card(
         _add_system(view, failure.main.title, failure.system),
-        "seen before, not kept" if failure.is_unresolved else failure.status,
+        since if failure.is_unresolved else failure.status,
         read_story_lines(root, failure.main, may_be_slow=view.has_ended),
         paragraphs,
         links,
         [(variant.title, _list_links(view, variant, "Report")) for variant in failure.variants],
         failure.keys,
-        suggest_commands(root, failure, view.kept) if failure.status != "open" else (),
+        commands,
         failure.runs,
-        history,
-        is_red=failure.status != "open",
-        origin=_describe_origin(view, failure, len(cells)),
+        _describe_origin(view, failure, len(cells)) if failure.status != "open" else "",
     )
 
 
 def _describe_origin(view: NightView, failure: ListedFailure, cell_count: int) -> str:
-    if cell_count or not failure.group:
-        return f"in {pluralize(cell_count, 'test')} of the table" if cell_count else "in a further run"
+    if not failure.group:
+        return _name_runs(failure.runs)
+    if cell_count:
+        return f"in {pluralize(cell_count, 'test')} of the table"
     if (trial := failure.group.example).failed_image:
         entries = (pair for record in view.records for pair in enumerate(record.entries, 1))
         return f"in a crash image of trial {next(at for at, entry in entries if entry.seed == trial.seed)}"
     return "in another attempt at a test of the table" if trial.cell else "in a random trial"
+
+
+def _name_runs(runs: Sequence[RunSummary]) -> str:
+    return f"in {words.name_run(runs[0])}" + f", and {len(runs) - 1} more" * bool(runs[1:])
 
 
 def _list_cells(view: NightView, failure: ListedFailure) -> list[str]:
@@ -197,22 +200,24 @@ def _build_doubt_card(view: NightView, bug: Bug) -> Card:
         OUTCOME_NAMES[bug.last.outcome],
         [bug.evidence] if bug.evidence and bug.evidence != title else [],
         [others and f"Other failures: {others}."],
-        commands=[*filter(None, [suggest_command(view.store.root, bug)])],
+        commands=[*suggest_reruns(view.store.root, bug.runs)],
         runs=bug.runs,
     )
 
 
-def _build_absent_card(view: NightView, bug: Bug) -> Card:
-    last = Sighting(
-        bug.symptom, words.format_bug_title(bug), bug.last.run, bug.last.get_evidence(bug.symptom)
-    )
+def _build_absent_card(view: NightView, bug: Bug, badge: str, *, is_recent: bool) -> Card:
+    root = view.store.root
+    runs = sorted(bug.last_runs, key=lambda run: not (root / run.run / "report.html").exists())
+    last = Sighting(bug.symptom, words.format_bug_title(bug), runs[0].run, runs[0].get_evidence(bug.symptom))
     return Card(
         _add_system(view, last.title, bug.system),
-        words.BADGES[bug.status],
-        read_story_lines(view.store.root, last, may_be_slow=False) if bug.status == "fixed" else (),
+        badge,
+        read_story_lines(root, last, may_be_slow=False) if is_recent or bug.status == "fixed" else (),
         [words.describe_bug_history(bug)],
-        _link_report(view, last.run, "Its last report"),
-        history=bug,
+        _list_links(view, last, "Its last report"),
+        commands=[*suggest_reruns(root, runs)] if bug.status != "fixed" else (),
+        runs=runs,
+        origin=_name_runs(runs) if is_recent else "",
     )
 
 

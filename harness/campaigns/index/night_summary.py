@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+import re
+from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import chain
 
@@ -13,15 +14,20 @@ from splitbrain.harness.campaigns.index.claim_results import format_claim_counts
 from splitbrain.harness.campaigns.index.ended_waits import format_ended_waits, list_ended_waits
 from splitbrain.harness.campaigns.index.hunt import list_terminal_topics
 from splitbrain.harness.campaigns.index.listing import ListedFailure
+from splitbrain.harness.campaigns.index.remarks import NOT_TESTED
 from splitbrain.harness.campaigns.index.view import NightView
 from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.store.commands import format_short_command
 
+_PASSING_LINES = 21
+"""What 25 lines leave beside the command's own: two blank ones, the page and the outcome."""
+_OPTION = re.compile(r"(?<![\w-])--[a-z]")
+
 
 def format_night_summary(
     view: NightView, list_flags: Callable[[ListedFailure], Sequence[str]], *, is_verbose: bool = False
-) -> Iterator[str]:
-    """Yield the lines of the summary. `list_flags` gives the flags of a failure's commands."""
+) -> list[str]:
+    """Return the lines of the summary. `list_flags` gives the flags of a failure's commands."""
     word, _, why = words.build_headline(view)
     blocks = [
         _format_failure(view, failure, list_flags(failure))
@@ -46,7 +52,10 @@ def format_night_summary(
     ]
     of_hunts = zip(*(list_terminal_topics(hunt, view.store.root) for hunt in view.hunts), strict=True)
     topics = [undecided, untried, terminal.list_kept_notes(view.kept), doubts, progress]
-    topics.append([remark.format_note(view.store.root) for remark in view.remarks])
+    # A gap's advice is meant for a single run. A night chooses most of its runs' options itself.
+    gaps = [remark for remark in view.remarks if remark.label == NOT_TESTED]
+    advised = [] if is_verbose else [gap for gap in gaps if _OPTION.search(gap.sentence)]
+    topics.append([remark.format_note(view.store.root) for remark in view.remarks if remark not in advised])
     topics += [[*chain(*notes)] for notes in of_hunts]
     topics.append(terminal.list_portability_notes(view.store.root, view.portability_findings))
     head = terminal.wrap(f"{word}. {why}", 3)
@@ -56,8 +65,16 @@ def format_night_summary(
         topics.insert(
             0, [terminal.wrap(f"{claim.status.capitalize()}: {claim.sentence}") for claim in others]
         )
+    if advised or gaps[1:]:
+        head.append(f"The page lists {pluralize(len(gaps), 'thing')} that single runs did not test.")
     tables = [partial(format_checklist, table, view.store.root, title) for title, table in view.checklists]
-    return terminal.format_screen(head, blocks, topics, tables, is_verbose=is_verbose)
+    lines = [*terminal.format_screen(head, blocks, topics, tables, is_verbose=is_verbose)]
+    if is_verbose or view.judgement.objections or len(lines) <= _PASSING_LINES:
+        return lines
+    # Even caveats must now compete for the room, and a table shrinks to its counts.
+    counts = [terminal.wrap(f"{title}: {table.format_counts()}", 2) for title, table in view.checklists]
+    plain = [[terminal.Note(note) for note in notes] for notes in (counts, *topics)]
+    return [*terminal.format_screen(head, (), plain)]
 
 
 def _format_failure(view: NightView, failure: ListedFailure, flags: Sequence[str]) -> terminal.Note:

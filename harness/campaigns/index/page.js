@@ -1,37 +1,11 @@
 "use strict";
-// All nights are one stop of the Tab key: from there the arrow keys lead from night to night, and from month to
-// month.
 (() => {
-  const nights = () => [...document.querySelectorAll(".months a")];
+  // A report is written before its run has a night, so it asks the index for that page.
+  const run = location.search.match(/^\?night-of=(.+)/)?.[1];
+  const night = run && document.querySelector(`[data-runs~="${CSS.escape(run)}"]`);
+  if (night) return location.replace(night.href);
 
-  function ready() {
-    const newest = document.querySelector(".months p a:last-child");
-    if (newest) newest.tabIndex = 0;
-    document.documentElement.dataset.state = "drawn";
-  }
-
-  function neighbour(here, key) {
-    const inTime = nights().sort((one, other) => (one.title < other.title ? -1 : 1));
-    if (key === "ArrowLeft") return inTime[inTime.indexOf(here) - 1];
-    if (key === "ArrowRight") return inTime[inTime.indexOf(here) + 1];
-    const months = [...document.querySelectorAll(".months p")], month = here.closest("p");
-    const next = months[months.indexOf(month) + { ArrowUp: -1, ArrowDown: 1 }[key]];
-    const there = [...(next?.querySelectorAll("a") ?? [])];
-    return there[Math.min([...month.querySelectorAll("a")].indexOf(here), there.length - 1)];
-  }
-
-  document.addEventListener("keydown", (event) => {
-    const here = event.target.closest?.(".months a");
-    if (!here || !event.key.startsWith("Arrow")) return;
-    event.preventDefault();
-    const next = neighbour(here, event.key);
-    if (!next) return;
-    here.tabIndex = -1;
-    next.tabIndex = 0;
-    next.focus();
-  });
-
-  ready();
+  document.documentElement.dataset.state = "drawn";
   let shown = document.documentElement.dataset.live;
   if (!shown) return;
 
@@ -46,7 +20,6 @@
       document.title = page.title;
       for (const part of ["header", "main"]) document.querySelector(part).replaceWith(page.querySelector(part));
       if (focused) document.querySelector(`[href="${CSS.escape(focused)}"]`)?.focus({ preventScroll: true });
-      ready();
     } catch {
       // the server has stopped; try again at the next interval
     }

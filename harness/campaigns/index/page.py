@@ -1,18 +1,21 @@
-"""Renders the page of a night: its failures, all its runs, and the trends over earlier nights."""
+"""Renders the page of a night, and the index, which adds the earlier failures and the list of nights.
+
+A night's own page has that night's verdict, like its exit code. The index also stays red for a recent failure
+whose test has not passed since.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from itertools import groupby
 from pathlib import Path
 
 from splitbrain.harness.campaigns.index import cards, junit, run_tables, words
 from splitbrain.harness.campaigns.index.claim_results import format_claim_counts
-from splitbrain.harness.campaigns.index.digests import FIGURES, RunSummary
+from splitbrain.harness.campaigns.index.digests import FIGURES
 from splitbrain.harness.campaigns.index.figures import SHOWN, Key, MetricSeries
 from splitbrain.harness.campaigns.index.nights import PAGE, NightRuns
-from splitbrain.harness.campaigns.index.view import NightView
+from splitbrain.harness.campaigns.index.view import RECENT_DAYS, NightView
 from splitbrain.harness.report import pages
 from splitbrain.harness.report.formatting import Tone
 from splitbrain.harness.store import night as record
@@ -23,26 +26,29 @@ _HERE = Path(__file__).parent
 _RUNS_SHOWN = 8
 """How many runs are listed for each bug. The others are folded."""
 _LATE = 10
-"""How many recent nights get a line each."""
+"""How many nights the index describes. The others are folded."""
 
 
 def render_night_page(view: NightView, *, within: bool, live: bool = False) -> str:
     """Render a night's overview page as HTML.
 
-    Links are relative to the store's root or, if `within` is true, to the night's own directory. With `live`,
-    the page polls its server for updates.
+    It is the index in the store's root or, if `within` is true, the page in the night's own directory. With
+    `live`, the page polls its server for updates.
     """
     word, tone, why = words.build_headline(view)
     root, up = view.store.root, "../../" if within else ""
+    sections = cards.build_sections(view)
+    earlier = () if within else sections.get(cards.EARLIER, ())
+    if earlier and tone == "bad":
+        word += f", {len(earlier)} earlier"
+    elif earlier:
+        why = f"The latest {_name_kind(view, view.nights[-1]).lower()}: {word}. {why}"
+        word, tone = words.count_standing_failures(len(earlier)), "bad"
 
-    def find_report_url(run: RunSummary) -> str | None:
-        return find_report_url_for_directory(run.run)
-
-    def find_report_url_for_directory(run: str | None) -> str | None:
+    def find_report_url(run: str | None) -> str | None:
         return f"{up}{run}/{REPORT}" if run is not None and (root / run / REPORT).exists() else None
 
     trends = list(_draw_metric_sparklines(view.lines))
-    months = _build_calendar_by_month(view, up) if len(view.store.nights) > 1 else ()
     return pages.render(
         _HERE / "page.html",
         {"page": (_HERE / "page.js").read_text(encoding="utf-8")},
@@ -53,23 +59,29 @@ def render_night_page(view: NightView, *, within: bool, live: bool = False) -> s
         tone=tone,
         why=why,
         up=up,
-        sections=cards.build_sections(view),
-        earlier=[bug for bug in view.absent_failures if cards.is_old_fix(view, bug)],
+        noun=_name_kind(view, view.nights[-1]) if view.nights else "",
+        sections=sections,
+        has_earlier=bool(earlier),
+        first=[
+            (heading, card)
+            for heading, some in sections.items()
+            for card in some
+            if card.origin and not (within and heading in (cards.EARLIER, cards.NOT_SEEN))
+        ],
         claims_heading=format_claim_counts(view.claims),
         tables=[*run_tables.build_tables(view)],
         promises=run_tables.list_hunt_promises(view) if view.hunt and tone == "good" else (),
         not_run=run_tables.list_tests_not_run(view),
         trends=trends,
         has_lines=any(line.segments for _, drawn in trends for line in drawn.values()),
-        tones={square.tone for _, squares in months for square in squares},
         changes=[
             (key, line) for key, mine in view.lines.items() for line in mine if line.has_regressed is not None
         ],
         figures={name: said for name, said in FIGURES.items() if any(name in drawn for _, drawn in trends)},
-        months=months,
-        latest=[_build_calendar_square(view, night, up) for night in reversed(view.store.nights[-_LATE:])],
+        history=[] if within else [_build_night_row(view, *pair) for pair in enumerate(view.nights[::-1])],
+        late=_LATE,
+        recent_days=RECENT_DAYS,
         find_report_url=find_report_url,
-        find_report_url_for_directory=find_report_url_for_directory,
         nights_shown=SHOWN,
         runs_shown=_RUNS_SHOWN,
         words=words,
@@ -77,42 +89,40 @@ def render_night_page(view: NightView, *, within: bool, live: bool = False) -> s
 
 
 @dataclass(frozen=True, slots=True)
-class CalendarSquare:
-    """One square in the calendar on the store's HTML page. Each square represents a night."""
+class NightRow:
+    """One line of the index's list of nights."""
 
-    night: NightRuns
+    title: str
     tone: Tone
-    said: str
     href: str | None
+    runs: Sequence[str]
+    """The directories of the night's runs, whose reports the index forwards to `href`."""
+    notes: Sequence[str]
 
 
-def _build_calendar_square(view: NightView, night: NightRuns, root_url: str) -> CalendarSquare:
+def _build_night_row(view: NightView, age: int, night: NightRuns) -> NightRow:
     snapshot = view.store
     tones = {words.TONES[run.counted_outcome] for run in night.runs}
     tone: Tone = "bad" if "bad" in tones else "doubt" if "doubt" in tones or not tones else "good"
-    if night.name == view.nights[-1].name:
+    if not age:
         tone = words.TONES[view.judgement.outcome]
     elif tone != "bad":  # judging every night again would be slow
         tone = junit.read_tone(snapshot.root / record.FOLDER / night.name) or tone
-    href = f"{root_url}{record.FOLDER}/{night.name}/{PAGE}" if night.name in snapshot.pages else None
-    said = words.format_outcome_counts(night.runs)
-    if simulated := sum(bool(run.fallback) for run in night.runs):
-        said += f" {words.pluralize(simulated, 'run')} fell back to the simulator."
-    return CalendarSquare(night, tone, said, href)
+    title, notes = words.format_date_and_time(night.name), []
+    if age < _LATE:
+        kind = _name_kind(view, night)
+        title, notes = f"{kind} of {title}", [words.format_tested_versions(night)]
+        if kind != "Hunt":  # its page counts trials, and not their reruns
+            notes.append(words.format_outcome_counts(night.runs))
+        if simulated := sum(bool(run.fallback) for run in night.runs):
+            notes.append(f"{words.pluralize(simulated, 'run')} fell back to the simulator.")
+    href = f"{record.FOLDER}/{night.name}/{PAGE}" if night.name in snapshot.pages else None
+    return NightRow(title, tone, href, [run.run for run in night.runs if run.run in snapshot.there], notes)
 
 
-def _build_calendar_by_month(
-    view: NightView, root_url: str
-) -> Sequence[tuple[str, Sequence[CalendarSquare]]]:
-    """Return the calendar's squares, one per night, grouped by month with the newest month first.
-
-    `root_url` is the relative path from the page to the store's root, for the squares' links.
-    """
-    months = [
-        (f"{month[:4]}-{month[4:]}", [_build_calendar_square(view, night, root_url) for night in some])
-        for month, some in groupby(view.store.nights, key=lambda night: night.name[:6])
-    ]
-    return months[::-1]
+def _name_kind(view: NightView, night: NightRuns) -> str:
+    folder = view.store.root / record.FOLDER / night.name
+    return "Hunt" if record.is_hunt(folder) else "Night" if any(folder.glob("night*.json")) else "Runs"
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,8 +8,8 @@ Rules
 4. The server listens only on the loopback interface, and refuses other host names, which prevents DNS
    rebinding. Other users can reach that interface too, so every path begins with a random token. A cookie
    would also be sent to their servers on other ports.
-5. Only pages and the nodes' logs are served, both with their secrets hidden. A symbolic link is followed only
-   within the store, unless the store is trusted.
+5. Only pages, issues and the nodes' logs are served, all with their secrets hidden. A symbolic link is
+   followed only within the store, unless the store is trusted.
 """
 
 from __future__ import annotations
@@ -30,6 +30,7 @@ from splitbrain.harness import report
 from splitbrain.harness.campaigns.index import nights
 from splitbrain.harness.campaigns.index.page import REPORT, render_night_page
 from splitbrain.harness.campaigns.index.view import build_night_view
+from splitbrain.harness.report import issue_files
 from splitbrain.harness.report.run_files import load
 from splitbrain.harness.store import StoreError, paths
 from splitbrain.harness.store.public_files import PublicFiles
@@ -131,7 +132,7 @@ class _Handler(SimpleHTTPRequestHandler):
             file = Path(os.path.realpath(asked))
         except (OSError, ValueError):  # too long a name, or a null byte
             return None
-        is_shown = file.name in (REPORT, nights.PAGE, paths.LOGS) or file.match(_LOG)
+        is_shown = file.name in (REPORT, nights.PAGE, issue_files.FILE, paths.LOGS) or file.match(_LOG)
         return file if is_shown and paths.may_open_path(file, self._pages.root) else None
 
     def _check_host_header(self) -> bool:

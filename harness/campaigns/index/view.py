@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import NamedTuple
 
 from splitbrain.harness import store
 from splitbrain.harness.campaigns.index import figures, grid, hunt, nights
@@ -14,7 +12,7 @@ from splitbrain.harness.campaigns.index.bugs import Bug, collect_bugs_with_statu
 from splitbrain.harness.campaigns.index.checklist import TITLE, ChecklistTable
 from splitbrain.harness.campaigns.index.claim_results import ClaimResult, list_claim_results
 from splitbrain.harness.campaigns.index.digests import RunSummary
-from splitbrain.harness.campaigns.index.failures import FailureGroup, LogFindingGroup
+from splitbrain.harness.campaigns.index.failures import LogFindingGroup
 from splitbrain.harness.campaigns.index.figures import Key, MetricSeries
 from splitbrain.harness.campaigns.index.grid import OutcomeGrid
 from splitbrain.harness.campaigns.index.hunt import HuntSummary
@@ -27,18 +25,13 @@ from splitbrain.harness.campaigns.index.listing import (
 from splitbrain.harness.campaigns.index.nights import NightRuns, StoreSnapshot, UncheckedRun
 from splitbrain.harness.campaigns.index.remarks import Remark, list_remarks
 from splitbrain.harness.judge.nights import NightJudgement, judge_night, list_uncounted_runs
-from splitbrain.harness.records.system_files import is_system_file
-from splitbrain.harness.records.world_traits import get_built_in_traits
-from splitbrain.harness.report.trust_advice import TRUST_ADVICE, advise_on_trust, may_need_trust_flag
-from splitbrain.harness.store import StoreError
 from splitbrain.harness.store import night as record
-from splitbrain.harness.store.commands import format_published_command, shorten_path
 from splitbrain.harness.store.fallback import format_fallback_notices
 from splitbrain.harness.store.kept_tally import KeptTally, tally_kept_failures
-from splitbrain.harness.store.night import SMALL, TEST, NightRecord, RunRecord
+from splitbrain.harness.store.night import NightRecord, RunRecord
 
-SCENARIO = "scenario.json"
-"""The name of the scenario file in the directory of a simulated run."""
+RECENT_DAYS = 7
+"""For how many days the index's first screen lists a failure. Only days with runs count."""
 _RECENT_RUNS = 50
 """How many runs are searched for remarks while each new run rewrites the page."""
 
@@ -92,6 +85,33 @@ class NightView:
         kept = {(tally.kept.system, key) for tally in self.kept for key in tally.kept.keys}
         absent = (bug for bug in self.bugs if bug.status in ("fixed", "not seen", "not looked for"))
         return [bug for bug in absent if (bug.system, bug.symptom) not in kept]
+
+    @property
+    def recent_failures(self) -> list[Bug]:
+        """Those `absent_failures` that were red within `RECENT_DAYS`, and are not known to be fixed."""
+        days = sorted({night.name[:8] for night in self.nights})[-RECENT_DAYS:]
+        return [
+            bug
+            for bug in self.absent_failures
+            if bug.status != "fixed" and bug.last.night >= days[0]
+            if not (bug.is_inconclusive or bug.last.is_open(bug.symptom))
+        ]
+
+    def has_passed_since(self, bug: Bug) -> bool:
+        """Return whether a later night has passed a failure's test. Otherwise the index stays red.
+
+        No two hunts have the same trials, so any pass of the workload in a later hunt counts for a trial.
+        """
+        last, directory = bug.last, self.store.root / record.FOLDER
+        return bool(bug.quiet) or any(
+            record.list_hunts(directory / night.name) or record.is_hunt(directory / night.name)
+            for night in self.nights
+            if last.causes and night.name > last.night
+            if any(
+                run.comparison_key[:3] == last.comparison_key[:3] and run.outcome in store.KEPT
+                for run in night.runs
+            )
+        )
 
     @property
     def checklists(self) -> list[tuple[str, ChecklistTable]]:
@@ -211,64 +231,3 @@ def _list_vain_cross_checks(runs: Sequence[RunSummary]) -> set[str]:
 def _exclude_hunt_trials(night: NightRuns, directory: Path) -> NightRuns:
     trials = frozenset[str]().union(*(hunt.list_runs() for hunt in record.read_hunts(directory)))
     return NightRuns(night.name, [run for run in night.runs if run.run not in trials]) if trials else night
-
-
-class SuggestedCommand(NamedTuple):
-    """A command with which the user can investigate a bug."""
-
-    title: str
-    command: str
-
-
-def suggest_command(root: Path, bug: Bug) -> SuggestedCommand | None:
-    """Return the most useful command for investigating a bug, or None if all its runs were deleted.
-
-    In order of preference, the command replays the bug's shrunk scenario, shrinks its scenario, or repeats
-    its run.
-    """
-    return _suggest_rerun(root, [*bug.runs, bug.last])
-
-
-def suggest_commands(
-    root: Path, failure: ListedFailure, kept: Sequence[KeptTally] = ()
-) -> list[SuggestedCommand]:
-    """Return the commands that repeat a failure and that keep it, as far as its runs still exist."""
-    commands = [*filter(None, [_suggest_rerun(root, failure.runs, failure.group)])]
-    if keep := failure.format_keep_command(root, kept=[tally.kept for tally in kept]):
-        advice = TRUST_ADVICE if may_need_trust_flag(root / failure.main.run) else ""
-        commands.append(SuggestedCommand(f"Keep it, so that it is no longer red{advice}", keep))
-    return commands
-
-
-def _suggest_rerun(
-    root: Path, runs: Sequence[RunSummary], group: FailureGroup | None = None
-) -> SuggestedCommand | None:
-    """Return the command of `suggest_command` for a failure that these runs show."""
-    there = [root / run.run for run in runs if (root / run.run).is_dir()]
-    there = [folder for folder in there if (folder / "report.html").exists()] or there  # CI publishes these
-    replay = group.format_replay_command(root) if group else None
-    if group and get_built_in_traits(group.example.world).is_simulated:  # its operations can be shrunk too
-        there, replay = [root / str(group.smallest_run_directory), *there] if replay else there, None
-    if group and replay and not any((folder / TEST).exists() for folder in there):
-        advice = TRUST_ADVICE * may_need_trust_flag(root / str(group.example_run_directory))
-        how = "" if is_system_file(group.example.system) else " with --agent=PROGRAM"
-        return SuggestedCommand(f"Repeat it, or check a fix{how}{advice}", replay)
-    for name, title, words in (
-        (SMALL, "Repeat the smallest run that shows it", ["splitbrain", "replay"]),
-        (TEST, "The smallest run that shows it, as a test", ["pytest"]),
-        (SCENARIO, "Find the smallest run that shows it", ["splitbrain", "shrink"]),
-    ):
-        if name == SCENARIO and any(run.outcome == "setup failed" for run in runs[-1:]):
-            continue
-        for folder in there:
-            if (folder / name).exists():
-                if name != TEST and may_need_trust_flag(folder):
-                    title += TRUST_ADVICE
-                return SuggestedCommand(title, shlex.join([*words, shorten_path(folder / name)]))
-    for folder in there:
-        try:
-            command = format_published_command(store.read_test_record(folder), folder)
-            return SuggestedCommand(f"Run it again{advise_on_trust(command, folder)}", command)
-        except (StoreError, FileNotFoundError):
-            continue
-    return None

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import shlex
+import textwrap
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 
-from splitbrain.harness.campaigns.index.bugs import Bug, Status
+from splitbrain.harness.campaigns.index.bugs import Bug
 from splitbrain.harness.campaigns.index.claim_results import count_unverified_claims
 from splitbrain.harness.campaigns.index.digests import FIGURES, RunSummary
 from splitbrain.harness.campaigns.index.figures import Key, MetricSeries
@@ -28,18 +29,6 @@ from splitbrain.harness.store.commands import shorten_path
 from splitbrain.harness.store.night import OUT_OF_TIME, NightRecord, State
 from splitbrain.harness.store.signatures import choose_title
 
-BADGES: Mapping[Status, str] = {
-    "new": "new",
-    "back": "back again",
-    "ongoing": "seen before",
-    "fixed": "fixed",
-    "not seen": "not seen",
-    "not looked for": "not looked for",
-}
-
-OPEN: frozenset[Status] = frozenset({"new", "back", "ongoing"})
-"""The statuses of a bug that a run of the night shows."""
-
 SYMBOLS: Mapping[Tone, str] = {"good": "✓", "kept": "✓", "bad": "✗", "doubt": "?"}
 
 CHECKLIST_INTRODUCTION = "Each test injects one kind of fault on one service, and says what the clients saw."
@@ -52,7 +41,7 @@ NOTHING_TESTED = "Nothing was tested"
 def build_headline(view: NightView) -> tuple[str, Tone, str]:
     """Return the night's headline, the tone that selects its colour, and a sentence that counts the runs'
     outcomes."""
-    runs, absent, objections = view.runs, view.absent_failures, view.judgement.objections
+    runs, objections = view.runs, view.judgement.objections
     word = _describe_objection(view, objections[0]) if objections else _describe_gaps(view)
     if not objections and any(run.fallback for run in runs):
         is_mixed = any(get_built_in_traits(run.world).has_processes for run in runs)
@@ -61,7 +50,7 @@ def build_headline(view: NightView) -> tuple[str, Tone, str]:
     if not runs:
         return word, tone, f"No run has come to a verdict{'' if view.has_ended else ' yet'}."
     counts = format_outcome_counts(runs) if view.hunt is None else view.hunt.headline
-    return word, tone, counts + _describe_fixed_bugs(absent, runs[-1].night) + _describe_unseen_bugs(absent)
+    return word, tone, " ".join([counts, *_describe_earlier_failures(view)])
 
 
 def _describe_objection(view: NightView, reason: Reason) -> str:
@@ -167,6 +156,7 @@ def _describe_skipped_runs(night: NightRecord) -> Iterator[str]:
 
 
 _REASONS = 3
+_LABEL_LENGTH_MAX = 80
 _STATES: Mapping[State, str] = {
     "done": "done",
     "running": "under way",
@@ -218,79 +208,45 @@ def describe_nemesis(nemesis: str) -> str:
     return {"none": "no faults", "all": "all faults", "swarm": "random faults"}.get(nemesis, nemesis)
 
 
-def _describe_fixed_bugs(bugs: Sequence[Bug], night: str) -> str:
-    fixed = [
-        bug for bug in bugs if bug.fixed_in == night and bug.status == "fixed" and not bug.is_inconclusive
-    ]
-    if not fixed:
-        return ""
-    return f" {'One failure is' if len(fixed) == 1 else f'{len(fixed)} failures are'} fixed."
+def _describe_earlier_failures(view: NightView) -> Iterator[str]:
+    night = view.nights[-1].name
+    if fixed := sum(bug.fixed_in == night and not bug.is_inconclusive for bug in view.absent_failures):
+        yield f"{'One failure is' if fixed == 1 else f'{fixed} failures are'} fixed."
+    has_passed = Counter(map(view.has_passed_since, view.recent_failures))
+    if has_passed[False]:
+        yield f"{count_standing_failures(has_passed[False])}: no later night has passed the same test."
+    if has_passed[True]:
+        yield f"{pluralize(has_passed[True], 'earlier failure')} did not show, which proves nothing."
 
 
-def _describe_unseen_bugs(bugs: Sequence[Bug]) -> str:
-    silent = sum(bug.status in ("not seen", "not looked for") and not bug.is_inconclusive for bug in bugs)
-    if not silent:
-        return ""
-    return f" {pluralize(silent, 'earlier failure')} did not show, which proves nothing."
+def count_standing_failures(count: int) -> str:
+    return f"{pluralize(count, 'earlier failure')} still {'stands' if count == 1 else 'stand'}"
 
 
 def describe_bug_history(bug: Bug) -> str:
-    """Describe a bug's history in a sentence or two, such as "Present since 2026-03-04 22:00, in 3 of 8 runs
-    ..."."""
-    often = format_bug_frequency(bug.seen, bug.tried)
-    match bug.status:
-        case "new" | "back":
-            came = "New" if bug.status == "new" else "Back after being fixed"
-            if bug.before is None and bug.tried == 1:
-                return "New: seen in the first run that could show it."
-            return f"{came}{_describe_first_occurrence(bug)}. Seen in {often}."
-        case "ongoing":
-            since = f" with {format_system_version(bug.first)}" if bug.first.version else ""
-            return f"Present since {format_date_and_time(bug.first.night)}{since}, in {often}."
-        case "fixed":
-            assert bug.silent is not None
-            changed = bug.silent.version != bug.last.version
-            by = f" with {format_system_version(bug.silent)}" if changed and bug.silent.version else ""
-            same = "" if changed or not bug.last.version else ", though the version is the same"
-            return (
-                f"Fixed{by} on {format_date_and_time(bug.silent.night)}{same}: it was in "
-                f"{often}{_format_version_suffix(bug.last) if changed else ''}, "
-                f"and is in none of the {bug.quiet} since."
-            )
-        case "not seen":
-            runs = "the last run" if bug.quiet == 1 else f"the last {bug.quiet} runs"
-            needed = f", where a fix needs {bug.required:,}" if bug.required else ""
-            return (
-                f"Not seen in {runs} that could show it, which may be chance: too few runs{needed}. "
-                f"Before, it was in {often}. "
-                f"Last seen on {format_date_and_time(bug.last.night)}{_format_version_suffix(bug.last)}."
-            )
-        case "not looked for":
-            return (
-                "No run of this night passed with the options and faults that showed it. "
-                f"It was in {often}, the last time on "
-                f"{format_date_and_time(bug.last.night)}{_format_version_suffix(bug.last)}."
-            )
+    """Say when and how often a bug was seen, and when its test has passed."""
+    sentences = [f"{'Back again' if bug.status == 'back' else 'First seen'} {_format_occasion(bug.first)}."]
+    if bug.before is not None:
+        sentences.append(f"Before that, its test passed {_format_occasion(bug.before)}.")
+    if bug.tried > 1:
+        subject = "It is flaky, and" if bug.seen < bug.tried else "It"
+        sentences.append(
+            f"{subject} failed {bug.seen} of {bug.tried} runs, last {_format_occasion(bug.last)}."
+        )
+    if bug.silent is not None:
+        passes = pluralize(bug.quiet, "run")
+        sentences.append(f"Its test has passed {passes} since, first {_format_occasion(bug.silent)}.")
+        if bug.status != "fixed":
+            needed = f": a fix needs {bug.required:,}" if bug.required else ""
+            sentences.append(f"That may be chance{needed}.")
+    elif bug.status == "not looked for":
+        sentences.append("No later night has passed the same test.")
+    return " ".join(sentences)
 
 
-def _describe_first_occurrence(bug: Bug) -> str:
-    """Return the end of a sentence about a new bug, which names the last version or date without the bug.
-
-    For a system named "memory", an example is " with memory 1.3: 1.2 did not show it on 2026-03-04 22:00".
-    """
-    if bug.before is None:
-        return ": nothing that could show it had run before"
-    date = format_date_and_time(bug.before.night)
-    if not bug.first.version:
-        return f": it was not there on {date}"
-    if bug.before.version == bug.first.version:
-        return f", though {format_system_version(bug.first)} did not show it on {date}"
-    earlier = bug.before.version or "the earlier version"
-    return f" with {format_system_version(bug.first)}: {earlier} did not show it on {date}"
-
-
-def _format_version_suffix(run: RunSummary) -> str:
-    return f" in {format_system_version(run)}" if run.version else ""
+def _format_occasion(run: RunSummary) -> str:
+    version = f" in {format_system_version(run)}" if run.version else ""
+    return f"on {format_date_and_time(run.start_timestamp)}{version}"
 
 
 def format_system_version(run: RunSummary) -> str:
@@ -318,18 +274,6 @@ def format_symptom(run: RunSummary, symptom: str) -> str:
         if symptom in run.list_causes()
         else format_title(symptom)
     )
-
-
-def format_bug_frequency(failures: int, runs: int) -> str:
-    """Say that a bug showed in `failures` of `runs` runs, as in "3 of 8 runs that could show it"."""
-    if runs == 1:
-        return "the only run that could show it"
-    return f"{f'all {runs}' if failures == runs else f'{failures} of {runs}'} runs that could show it"
-
-
-def format_flakiness_label(bug: Bug) -> str:
-    """Return a label with a flaky bug's frequency; "" if the bug showed in every run."""
-    return "" if bug.seen == bug.tried else f"flaky: {format_percent(bug.seen / bug.tried)} of the runs"
 
 
 def format_percent(chance: float) -> str:
@@ -383,6 +327,12 @@ def format_check_command(view: NightView, one: UncheckedRun | RunSummary) -> str
 def format_run_label(run: RunSummary) -> str:
     """Return a label with the run's workload, nemesis and options: "set, partition, --reads=stale"."""
     return ", ".join(filter(None, (run.workload, run.nemesis, run.options)))
+
+
+def name_run(run: RunSummary) -> str:
+    """Return a run's short label and its time: "set, partition (2026-03-04 22:01)"."""
+    label = textwrap.shorten(format_run_label(run), _LABEL_LENGTH_MAX, placeholder=" …")
+    return f"{label} ({format_date_and_time(run.start_timestamp)})"
 
 
 def format_metric(name: str, value: float | None) -> str:

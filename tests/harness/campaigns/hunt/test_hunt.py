@@ -51,7 +51,7 @@ def test_a_hunt_finds_a_planted_bug(tmp_path, capsys):
         assert getattr(record, name) == getattr(stored, name)
     for page in ("index.html", "summary.md"):
         assert cause.description in html.unescape(Path("store", page).read_text())
-    assert "run that could show it" not in Path("store/index.html").read_text()
+    assert "First seen" not in Path("store/index.html").read_text()
 
 
 def test_a_simulated_failure_is_narrowed_to_a_scenario_that_repeats(tmp_path, capsys):

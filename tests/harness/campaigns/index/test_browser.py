@@ -66,26 +66,28 @@ def test_a_thousand_nights_open_within_a_second(chromium: Any, thousand: Path) -
     assert any(opened() < OPENED_MS_MAX for _ in range(5))
 
 
-def test_all_nights_are_one_stop_of_the_tab_key_and_arrows_lead_through_them(
-    chromium: Any, thousand: Path
-) -> None:
-    from selenium.webdriver.common.keys import Keys
-
+def test_the_history_describes_ten_nights_and_folds_the_others(chromium: Any, thousand: Path) -> None:
     screenshot.open_page(chromium, thousand)
-    stops = chromium.execute_script("return document.querySelectorAll(\".months a[tabindex='0']\").length")
-    assert stops == 1
-    chromium.execute_script("document.querySelector(\".months a[tabindex='0']\").focus()")
+    rows = chromium.find_elements("css selector", "#nights > ul > li")
+    assert len(rows) == 10 and "Runs of 2026-09-26 22:00" in rows[0].text
+    assert chromium.execute_script("return document.querySelectorAll('#nights details li').length") == 990
 
-    def press(key: str) -> str:
-        chromium.switch_to.active_element.send_keys(key)
-        return str(chromium.execute_script("return document.activeElement.title"))[:10]
 
-    assert [press(key) for key in (Keys.ARROW_LEFT, Keys.ARROW_LEFT, Keys.ARROW_RIGHT)] == [
-        "2026-09-25",
-        "2026-09-24",
-        "2026-09-25",
-    ]
-    assert press(Keys.ARROW_DOWN).startswith("2026-08")
+@pytest.mark.parametrize(("width", "height"), [(1280, 720), (520, 900)])
+def test_the_first_screen_has_each_failure_with_its_age_and_its_command(
+    chromium: Any, nights: Nights, width: int, height: int
+) -> None:
+    nights.night("1.0", "reads stale")
+    nights.run(("set", "none", "loses writes"), "1.1")
+    screenshot.open_page(chromium, index.update(nights.root), width=width, height=height)
+    assert chromium.find_element("css selector", "h1").text == "1 new failure, 1 earlier"
+    new, earlier = chromium.find_elements("css selector", ".first li")
+    assert new.text.startswith("Acknowledged writes were lost new · in set, none (2026-03-03 22:00)")
+    assert earlier.text.startswith("Stale reads stands since 2026-03-02 · in register, partition (2026-03-02")
+    assert "--workload=set --nemesis=none" in new.find_element("css selector", "pre").text
+    assert "--workload=register --nemesis=partition" in earlier.find_element("css selector", "pre").text
+    assert earlier.rect["y"] + earlier.rect["height"] <= height
+    assert chromium.execute_script(CONTRAST) == []
 
 
 def test_a_long_plan_stays_text_and_wraps(chromium: Any, six_nights: Nights, tmp_path: Path) -> None:
@@ -126,7 +128,7 @@ def test_a_red_hunt_has_its_failure_and_a_wide_table_on_the_first_screen(
     screenshot.open_page(chromium, page, width=1280, height=800)
     box = chromium.find_element("css selector", ".checklist").rect
     assert box["y"] + box["height"] <= 800 and box["x"] + box["width"] <= 1280 - box["x"] + 1
-    listed = chromium.find_element("css selector", ".verdict .red").text
+    listed = chromium.find_element("css selector", ".first").text
     assert "Acknowledged writes were lost" in listed and "in 2 tests of the table" in listed
     card = chromium.find_element("css selector", ".bug").text
     assert "2 tests of the table: crash on db; leader cut off on db" in card

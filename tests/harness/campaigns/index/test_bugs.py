@@ -55,15 +55,18 @@ def test_two_bugs_come_in_the_third_night_and_one_is_fixed_once_enough_runs_pass
     ]
     stale, lost = build_night_view(seen).bugs
     assert words.describe_bug_history(stale) == (
-        "Present since 2026-03-04 22:00 with memory 1.3, in all 5 runs that could show it."
+        "First seen on 2026-03-04 22:03 in memory 1.3. "
+        "Before that, its test passed on 2026-03-03 22:03 in memory 1.2. "
+        "It failed 5 of 5 runs, last on 2026-03-08 22:03 in memory 1.4."
     )
-    assert words.describe_bug_history(lost) == (
-        "Fixed with memory 1.4 on 2026-03-06 22:00: it was in all 4 runs that could show it in memory 1.3, "
-        "and is in none of the 6 since."
+    assert words.describe_bug_history(lost).endswith(
+        "It failed 4 of 4 runs, last on 2026-03-05 22:01 in memory 1.3. "
+        "Its test has passed 6 runs since, first on 2026-03-06 22:00 in memory 1.4."
     )
     new = build_night_view(seen, seen.nights[2].name).bugs[0]
-    assert words.describe_bug_history(new) == (
-        "New with memory 1.3: 1.2 did not show it on 2026-03-03 22:00. Seen in all 2 runs that could show it."
+    assert words.describe_bug_history(new).startswith(
+        "First seen on 2026-03-04 22:00 in memory 1.3. "
+        "Before that, its test passed on 2026-03-03 22:01 in memory 1.2. It failed 2 of 2 runs"
     )
 
 
@@ -90,8 +93,8 @@ def test_a_flaky_bug_is_not_fixed_by_one_quiet_night() -> None:
     flaky = lost(history("x..x.x.."))
     assert flaky.status == "not seen"
     assert (flaky.seen, flaky.tried, flaky.quiet) == (3, 6, 2)
-    assert words.format_flakiness_label(flaky) == "flaky: 50 % of the runs"
-    assert "which may be chance" in words.describe_bug_history(flaky)
+    assert "It is flaky, and failed 3 of 6 runs" in words.describe_bug_history(flaky)
+    assert "That may be chance: a fix needs" in words.describe_bug_history(flaky)
 
 
 def test_the_rarer_a_bug_is_the_longer_its_silence_has_to_be() -> None:
@@ -107,7 +110,7 @@ def test_a_fixed_bug_that_comes_again_is_back() -> None:
     assert again.status == "back"
     assert again.first.night.startswith("20260310")
     assert words.describe_bug_history(again).startswith(
-        "Back after being fixed with s 1.9: 1.8 did not show it"
+        "Back again on 2026-03-10 22:00 in s 1.9. Before that, its test passed on 2026-03-09 22:00 in s 1.8."
     )
 
 

@@ -22,14 +22,14 @@ def test_the_page_says_what_is_new_what_is_ongoing_and_what_is_fixed(six_nights:
     six_nights.night("1.4", "reads stale")
     last = text_of(index.update(six_nights.root))
     assert "1 unresolved failure" in last
-    assert "New Stale reads seen before, not kept" in last and "It stays red" in last
-    assert "Present since 2026-03-04 22:00 with memory 1.3" in last
+    assert "Seen before Stale reads failing since 2026-03-04" in last and "It stays red" in last
+    assert "First seen on 2026-03-04 22:03 in memory 1.3" in last
     assert "Fixed Acknowledged writes were lost fixed" in last
-    assert "Fixed with memory 1.4 on 2026-03-06 22:00" in last
+    assert "has passed 6 runs since, first on 2026-03-06 22:00 in memory 1.4" in last
     assert "splitbrain test --system=memory --workload=register --nemesis=partition --seed=7" in last
     third = text_of(six_nights.root / "nights" / "20260304T220000" / "index.html")
     assert "2 new failures" in third
-    assert "New Acknowledged writes were lost new" in third and "New with memory 1.3" in third
+    assert "New Acknowledged writes were lost new" in third and "22:00 in memory 1.3. Before" in third
 
 
 def test_every_link_of_every_page_leads_to_a_file_of_the_store(six_nights: Nights) -> None:
@@ -48,7 +48,7 @@ def test_no_link_is_left_to_reports_that_were_cleaned(six_nights: Nights) -> Non
     for page in [six_nights.root / "index.html", *six_nights.root.glob("nights/2*/index.html")]:
         for link in re.findall(r'<a [^>]*href="([^"#][^"]*)"', page.read_text()):
             assert (page.parent / link).is_file()
-    assert "Present since 2026-03-04 22:00 with memory 1.3" in text_of(six_nights.root / "index.html")
+    assert "First seen on 2026-03-04 22:03 in memory 1.3" in text_of(six_nights.root / "index.html")
 
 
 def test_a_night_without_a_run_has_a_page_that_says_so(tmp_path: Path) -> None:

@@ -3,13 +3,21 @@
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
+from splitbrain.harness import store
 from splitbrain.harness.campaigns.index import terminal
 from splitbrain.harness.campaigns.index.hunt import format_summary, summarize
+from splitbrain.harness.campaigns.index.night_summary import format_night_summary
+from splitbrain.harness.campaigns.index.nights import read_store
+from splitbrain.harness.campaigns.index.view import build_night_view
 from splitbrain.harness.cli.machine_output import add_night
 from splitbrain.harness.store.checklist import PlannedCell
 from splitbrain.harness.store.impact import Damage, Disruption, Impact
+from splitbrain.harness.store.night import RunRecord
+from splitbrain.harness.verdict import UNTESTED
 from tests.support.hunt_records import build_hunt, build_trial
+from tests.support.nights import entry, plan
 
 SERVICES = ("db", "cache", "api")
 COLUMNS = [
@@ -54,8 +62,8 @@ def format_lines(record, **options):
 @pytest.mark.parametrize("doubt_count", [0, 12])
 def test_a_passing_hunt_of_three_services_ends_with_at_most_35_lines(doubt_count):
     doubts = [build_trial("unknown") for _ in range(doubt_count)]
-    for number, entry in enumerate(doubts):
-        entry.runs[0].trial.symptoms = [f"no-verdict:reason {number}"]
+    for number, doubt in enumerate(doubts):
+        doubt.runs[0].trial.symptoms = [f"no-verdict:reason {number}"]
     lines = format_lines(build_wide_hunt(*doubts))
     assert len(lines) + FRAME_LINES <= 35 and max(map(len, lines)) <= 100
     text = " ".join(" ".join(lines).split())
@@ -104,3 +112,39 @@ def test_json_keeps_the_stored_name_of_a_pass(tmp_path):
     add_night(document, record, tmp_path)
     assert "0 failed, 1 valid, " in document["hunts"][0]["headline"]
     assert "0 failed, 1 valid, " in format_lines(record)[0]
+
+
+def format_passing_night(nights, notes, hunts=(), **options):
+    """Return the summary of a night with a run for each of the notes on what was not tested."""
+    entries = []
+    for minute, note in enumerate(notes):
+        run = nights.run(("set", "none", ""), "1.0", minute)
+        results = store.read_results(run)
+        results.verdicts = [replace(results.verdicts[0], details={UNTESTED: [note]})]
+        store.write_results(run, results)
+        runs = [RunRecord(folder=f"set-none/{run.name}", outcome="valid")]
+        entries.append(entry("set", state="done", runs=runs))
+    plan(nights, *entries)
+    for number, hunt in enumerate(hunts, 1):
+        (folder := nights.root / f"nights/20260302T220000/hunts/{number:05}").mkdir(parents=True)
+        store.write(folder / "night.json", hunt)
+    view = build_night_view(read_store(nights.root))
+    assert view.judgement.outcome == "valid"
+    return format_night_summary(view, lambda _: [], **options)
+
+
+@pytest.mark.parametrize("hunt_count", [0, 3])
+def test_a_passing_night_ends_within_25_lines_and_counts_what_it_leaves_out(nights, hunt_count):
+    notes = [f"Nothing tested {'x' * length}." for length in range(1, 32)]
+    lines = format_passing_night(nights, notes, [build_wide_hunt()] * hunt_count)
+    assert len(lines) + FRAME_LINES <= 25
+    assert "The page lists 31 things that single runs did not test." in lines
+    assert sum("39 passed" in line for line in lines) == hunt_count
+
+
+@pytest.mark.parametrize("is_verbose", [False, True])
+def test_a_night_gives_no_advice_on_the_options_of_its_runs(nights, is_verbose):
+    notes = ["No failover was seen: raise --interval.", "The copies were not compared."]
+    text = "\n".join(format_passing_night(nights, notes, is_verbose=is_verbose))
+    assert notes[1] in text and "The page lists 2 things" in text
+    assert ("--interval" in text) == is_verbose
