@@ -107,12 +107,11 @@ def test_every_command_runs_as_it_is_copied(root, tmp_path):
     pages = [root / "index.html", *root.glob("nights/2*/index.html"), *root.glob("*/2*/report.html")]
     repeating = list_commands(pages[0].read_text())[0]
     commands = dict.fromkeys(command for page in pages for command in list_commands(page.read_text()))
-    assert {command.split()[1] for command in commands} >= {"replay", "test", "keep"}
+    assert {command.split()[1] for command in commands} >= {"test", "shrink", "keep"}
     for command in sorted(commands, key=lambda command: " keep " in command):
         done = shell(command, tmp_path)
-        is_red = " replay " in command or BUG in command
+        is_red = command == repeating or BUG in command
         assert done.returncode == is_red, (command, done.stdout, done.stderr)
-    assert " replay " in repeating
 
 
 def test_no_page_puts_trust_into_a_command(nights):
