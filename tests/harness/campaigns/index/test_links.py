@@ -105,12 +105,12 @@ def test_a_report_leads_to_its_own_night_and_back_also_through_latest(root, base
 def test_every_command_runs_as_it_is_copied(root, tmp_path):
     shutil.copytree(root, tmp_path / "store", symlinks=True)
     pages = [root / "index.html", *root.glob("nights/2*/index.html"), *root.glob("*/2*/report.html")]
-    repeating = list_commands(pages[0].read_text())[0]
+    passing = list_commands((root / "latest/report.html").read_text())
     commands = dict.fromkeys(command for page in pages for command in list_commands(page.read_text()))
     assert {command.split()[1] for command in commands} >= {"test", "shrink", "keep"}
     for command in sorted(commands, key=lambda command: " keep " in command):
         done = shell(command, tmp_path)
-        is_red = command == repeating or BUG in command
+        is_red = command.split()[1] in ("test", "replay") and command not in passing
         assert done.returncode == is_red, (command, done.stdout, done.stderr)
 
 
