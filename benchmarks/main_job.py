@@ -60,9 +60,7 @@ or delayed messages, or only the tests of a bare core see them."""
 BUGS = sorted(Random(119).sample(CANDIDATES, 12))
 CAUGHT_MIN = 11
 
-_FAILURE = re.compile(
-    rb"-partition (has failed|violates)|test_promises\.py [.sx]*F|\n[.sx]*F[.sxF]* *(\n|\[|$)"
-)
+_FAILURE = re.compile(rb"-partition has failed|test_promises\.py [.sx]*F|\n[.sx]*F[.sxF]* *(\n|\[|$)")
 """A run's own line about its failure, or pytest's mark of a failed test."""
 
 

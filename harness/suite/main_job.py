@@ -44,20 +44,21 @@ def is_main_job(options: RunOptions) -> bool:
 
 
 def has_full_load(options: RunOptions) -> bool:
-    """Return whether the main job fills this machine. A user who gives a rate knows it better."""
-    is_open = options.given.isdisjoint({"rate", "servers", "speed", "interval", "fault_duration"})
+    """Return whether the main job fills this machine. A user's program, rate or timing keeps it light."""
+    own = {"agent", "client", "rate", "servers", "speed", "interval", "fault_duration"}
+    is_open = options.given.isdisjoint(own)
     return is_main_job(options) and is_open and get_world_traits(options.world).is_local
 
 
 def build_test_record(options: RunOptions, workload: str, nemesis: str) -> TestRecord:
     """Like `resolve.build_test_record`, with the main job's own options if these select it."""
-    if not is_main_job(options):
+    if not is_main_job(options) or nemesis != options.nemesis:
         return resolve.build_test_record(options, workload, nemesis)
     own: dict[str, Any] = {"reads": "default"} if workload == "session" else {}
     if get_world_traits(options.world).has_processes:
         own |= _WITH_PROCESSES.get(workload, {})
     if has_full_load(options):
-        own |= _AT_FULL_LOAD[workload]
+        own |= _AT_FULL_LOAD.get(workload, {})
     cuts = own.pop("nemesis", nemesis)
     own = {name: value for name, value in own.items() if name not in options.given}
     record = resolve.build_test_record(replace(options, **own), workload, cuts)

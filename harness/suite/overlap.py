@@ -133,7 +133,7 @@ class OverlappingRuns:
 
     def _render_status(self) -> Text:
         names = (one.job.record.name for one in self._group.running.values())
-        lines = (f"{name} is {at}" for name, at in zip(names, self._pool.list_activities(), strict=False))
+        lines = (f"{name}: {at}" for name, at in zip(names, self._pool.list_activities(), strict=False))
         return Text("\n".join(lines), no_wrap=True, overflow="ellipsis")
 
     def _interrupt(self) -> None:

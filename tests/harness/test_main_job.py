@@ -30,7 +30,13 @@ def test_local_runs_get_the_full_load_and_their_commands_repeat_them():
 
 
 @pytest.mark.parametrize(
-    "words", ["--world=sim", "--world=netns --workload=register", "--world=netns --system=etcd"]
+    "words",
+    [
+        "--world=sim",
+        "--world=netns --agent=consul",
+        "--world=netns --workload=register",
+        "--world=netns --system=etcd",
+    ],
 )
 def test_other_runs_keep_their_load(words):
     record = build_records(*words.split())["register"]
