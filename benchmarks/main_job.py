@@ -95,7 +95,7 @@ class Result:
 
 def run(checkout: Path, root: Path, options: Sequence[str]) -> Result:
     """Run the command with the store `root`, and keep its output there."""
-    command = [checkout / ".venv/bin/pytest", "harness/", "--nemesis=partition", f"--store={root}", *options]
+    command = [f"{checkout}/.venv/bin/pytest", "harness/", "--nemesis=partition", f"--store={root}", *options]
     began, printed_seconds, output = time.monotonic(), math.inf, b""
     with subprocess.Popen(command, cwd=checkout, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as process:
         assert process.stdout is not None
