@@ -31,7 +31,7 @@ import llvmlite
 import numba
 from numba.core import compiler, event, serialize
 from numba.core.caching import _Cache
-from numba.core.runtime import rtsys
+from numba.core.runtime.nrt import rtsys
 
 from splitbrain.harness.kernels import sources
 from splitbrain.harness.kernels.location import create_cache_directory, get_cache_directory
