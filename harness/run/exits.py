@@ -337,7 +337,8 @@ def will_restart(cluster: Cluster, node: str) -> bool:
 
 def _quote_cause(crash: _Crash) -> str:
     error = crash.cause.error
-    return f"; nodes/{crash.exit.node}/log:{error.line}: {error.name}" if error.line else ""
+    name = error.name.removeprefix(f"{crash.exit.status}, ")  # each caller has just said that
+    return f"; nodes/{crash.exit.node}/log:{error.line}: {name}" if error.line else ""
 
 
 def _report_tolerated_exits(cluster: Cluster, crashes: list[_Crash], problems: Problems) -> None:
