@@ -155,8 +155,9 @@ def _build_span(fault: Fault, nodes: Sequence[str], narrator: FaultNarrator, lea
     requested = start.begun.time / 1e9 if start and record.waited is None else begin
     if record.killed_leader:  # it was killed at the start, long before the fault may fire
         leads = leaders.list_at_fault(requested, begin, [record.killed_leader])
-    else:
-        leads = leaders.list_at_fault(requested + delay, begin + delay, hit)
+    else:  # the victim of a sudden fault may have been deposed while it was looked up
+        is_sudden = not (kind.is_graceful or kind.operator_action or delay)
+        leads = leaders.list_at_fault((begin if is_sudden else requested) + delay, begin + delay, hit)
     concerned = sorted((one.node for one in leads), key=lambda node: (node != fault.victim, node not in hit))
     return FaultSpan(
         requested=requested + delay,

@@ -29,7 +29,6 @@ class Request(NamedTuple):
 
 class Fault(NamedTuple):
     kind: str
-    requested: int
     begin: int
     end: int
     value: dict
@@ -69,7 +68,9 @@ def list_faults(events):
             continue
         since = requested.pop((event["f"], name))
         if verb == "start":
-            active[kind, name] = Fault(kind, since, time, events[-1]["time"], event["value"])
+            waited = event["value"].get("waited")  # a graceful stop takes effect with its signal
+            begin = time if waited is None else since + round(waited * 1e9)
+            active[kind, name] = Fault(kind, begin, events[-1]["time"], event["value"])
     return sorted([*faults, *active.values()], key=lambda fault: fault.begin)
 
 
@@ -224,8 +225,9 @@ class Recount:
             )
         if self.elections is not None:
             earlier = [one for one in self.elections if one[0] <= fault.begin][-1:]
-            since = fault.requested if earlier and earlier[0][2] in fault.killed else fault.begin
-            self._expect("leader", before == [node for _, end, node in earlier if end >= since], clauses)
+            self._expect(
+                "leader", before == [node for _, end, node in earlier if end >= fault.begin], clauses
+            )
             changes = [(at, node) for at, _, node in self.elections if fault.begin < at < fault.end][:3]
             assert len(later) == len(changes), clauses
         elif self.has_logs:  # the history has only polls, which follow an election

@@ -139,6 +139,14 @@ def test_a_deposed_node_is_not_called_the_leader(run):
     assert follow(run, [lead(0, "n1", 2), lead(2, "n2", 3)])[1][0][0].startswith("n1 was cut off")
 
 
+def test_a_node_that_was_deposed_while_it_was_looked_up_is_not_killed_as_the_leader(run):
+    run.run.add(2, "info", "nemesis", "start-kill")
+    run.run.add(3, "info", "nemesis", "start-kill", value={"nodes": ["n1"], "target": "leader"})
+    run.act(5, "stop-kill", {"nodes": ["n1"]})
+    [(sentence, words)] = follow(run, [lead(0, "n1", 2), lead(2.9, "n2", 3)])[1]
+    assert sentence.startswith("n1 was killed") and words == "n2 stayed leader"
+
+
 def test_the_answers_to_a_scripted_test_name_the_leader_and_its_calls_are_listed(run):
     run.run.test = replace(run.run.test, nemesis="script")
     isolate(run, "n1", 1, 6, (1.01, "n1"))
