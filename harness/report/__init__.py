@@ -19,9 +19,9 @@ and `issue` writes issue.md with `issue_files`, `reproduction`, `key_log_lines` 
 `overview` tells any run with `topology` and `downtime`, and `overview_chart` draws it.
 `evidence`, `linearization` and `cycle` lay out the diagrams of violations. `protocol` and `log_events`
 prepare the protocol view, `series` and `charts` the Bokeh charts, and `run_logs`, `logs` and `log_times` the
-log viewer. The templates and scripts are page.html, overview.html, story.html, pictures.html, page.css,
-page.js, logs.js and protocol.js. `pages`, base.css and base.js are shared with the store's index.
-
+log viewer. `operation_list` encodes the operations, which operations.js filters by the view of view.js.
+page.js, logs.js and protocol.js draw the rest.
+`pages`, base.css and base.js are shared with the store's index.
 """
 
 from splitbrain.harness.report.run_page import render_page, write

@@ -3,18 +3,18 @@
 Bokeh is well maintained, and its Python wheel contains its script. So a page needs no network, and this
 repository needs no copy of the script.
 
-A chart of 100,000 operations can show at most one mark per pixel. On each zoom, `page.js` therefore reduces
-the visible operations to pixels. It keeps outcomes apart, and never merges offending operations. This is
-exact at every zoom level, and fast without a GPU.
+A chart of 100,000 operations can show at most one mark per pixel. On each change of the view, `page.js`
+therefore reduces the visible operations to pixels, and keeps their outcomes apart. This is exact at every
+zoom level, and fast without a GPU. It also applies the filter of nodes to each source with a column "node".
 
-All charts share one time range, so they zoom together. Theme colours are not set here: a glyph's first tag
-names a CSS variable (`ok`, `fail`, ...), which `page.js` reads for the light or dark theme.
+All charts share one time range, so they zoom together. A glyph's first tag is its CSS colour, such as
+`var(--ok)`, which `page.js` resolves for the light or dark theme.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import pairwise
 from typing import TYPE_CHECKING, Any
 
@@ -36,26 +36,27 @@ from splitbrain.harness.report.usage import USAGE_LABELS, Usage, assign_usage_co
 if TYPE_CHECKING:
     from numpy.typing import NDArray
 
-    from splitbrain.harness.store import FaultChartStyleRecord
+    from splitbrain.harness.report.fault_table import FaultRow
 
-MARKERS = ("circle", "square", "triangle", "diamond")
-"""The scatter marker of each operation function, in order. Further functions share the last marker."""
+FAULT_ROWS_MAX = 10
 DATACENTERS = ("#4477aa", "#ccbb44", "#228833", "#aa3377", "#66ccee", "#ee8866")
 """Paul Tol's colour-blind-safe colours. They are distinct on light and dark backgrounds."""
+_TEXT, _OFFENCE, _SELECTED = "var(--text)", "var(--offence)", "var(--focus)"
+_LAYERS = {name: one.colour for name, one in series.OUTCOMES.items()} | {"offence": _OFFENCE}
+_POINT = map_glyph_attributes_to_columns("x", "y")
 _SIDES = map_glyph_attributes_to_columns("left", "right", "top", "bottom")
 _TIP = (
     '<div style="max-width:26rem;font:13px/1.45 system-ui,sans-serif"><b>@what</b><br>@when<br>'
-    '<span style="opacity:.8">@who @hint</span></div>'
+    '<span style="opacity:.8">@who<br>@hint</span></div>'
 )
+_SHORT_TIP = "<b>@what</b><br>@when"
 
 
 def build_bokeh_document(
     seconds: float,
-    operations: series.OperationColumns,
-    faults: Sequence[series.FaultInterval],
-    marks: Sequence[FaultChartStyleRecord],
-    rates: series.RateAndLatencySeries,
-    bands: Sequence[series.ObservedStatusInterval],
+    latencies: NDArray[np.float64],
+    rows: Sequence[str],
+    faults: Sequence[FaultRow],
     answers: Sequence[series.ObservedStatusInterval],
     offsets: series.Offsets,
     nodes: Sequence[str],
@@ -66,194 +67,140 @@ def build_bokeh_document(
 ) -> dict[str, Any]:
     """Draw all charts of a run, and return them as a Bokeh document of JSON values.
 
-    Each chart is named after the HTML element that shows it. `seconds` is the run's length, and `marks` gives
-    the style of each kind of fault. Three arguments describe the cluster over time: `bands` the status of
-    each member, `answers` the datacenters that served queries, and `offsets` the nodes' clock offsets.
-    `pools` replaces `bands` with a chart for each gossip pool. `label` names a node on an axis. `usage` has
-    the samples of the nodes' processes.
+    Each chart is named after the HTML element that shows it. `seconds` is the run's length, and `rows` has
+    the node of each row of the timeline. `answers` has the datacenters that served queries, `offsets` the
+    nodes' clock offsets, and `usage` the samples of their processes. `label` names a node on an axis.
     """
     whole = max(seconds, 1e-6)
     span = BokehModel(
         "Range1d", name="span", start=0, end=whole, bounds=(-0.02 * whole, 1.02 * whole), min_interval=2e-6
     )
-    rows = series.assign_fault_rows(faults)
-    fault_sources = [
-        BokehDataSource(
-            {
-                "left": [fault.start for fault in row],
-                "right": [fault.end for fault in row],
-                "what": [f"{marks[fault.mark].name}: {fault.text}" for fault in row],
-                "when": [_format_interval(fault.start, fault.end) for fault in row],
-                "text": [fault.text for fault in row],
-            }
-        )
-        for row in rows
-    ]
-    charts = _ChartFactory(span, [marks[row[0].mark] for row in rows], fault_sources, label)
-    roots = []
-    if any(faults):
-        roots.append(charts.draw_faults())
-    if len(operations.start):
-        roots.append(charts.draw_latency(operations))
-        if rates.ok.any():
-            roots.append(charts.draw_latency_quantiles(rates))
-        roots += [charts.draw_throughput(rates), charts.draw_timeline(operations)]
+    charts = _ChartFactory(span, assign_fault_rows(faults), whole, label)
+    roots = [charts.draw_faults()] if faults else []
+    if rows:
+        roots += [charts.draw_timeline(rows), charts.draw_latency(latencies)]
+        roots += [charts.draw_latency_quantiles(latencies), charts.draw_throughput()]
     if usage:
         roots += [charts.draw_usage(usage, field) for field in USAGE_LABELS]
     if offsets:
         roots.append(charts.draw_clock_offsets(offsets))
-    if bands:
-        roots.append(charts.draw_membership(bands, nodes))
-    for pool in pools:
-        views = series.condense_views(pool.intervals, pool.members)
-        roots.append(charts.draw_membership(views, pool.members, f"membership{pool.name}"))
+    roots += map(charts.draw_membership, pools)
     if answers:
         roots.append(charts.draw_serving_datacenters(answers, nodes))
     return bokeh_document(roots)
 
 
-def assign_datacenter_colours(bands: Sequence[series.ObservedStatusInterval]) -> dict[str, str]:
-    """Choose a chart colour for each datacenter that served a query, and return the colours by name."""
-    names = sorted({band.status for band in bands} - {series.NOWHERE})
-    colours = {name: DATACENTERS[number % len(DATACENTERS)] for number, name in enumerate(names)}
+def assign_fault_rows(faults: Sequence[FaultRow]) -> list[list[FaultRow]]:
+    """Divide the faults, which are sorted by start, into the rows of a chart.
+
+    Each kind has a row, and further ones for faults that overlap, up to `FAULT_ROWS_MAX`.
+    """
+    by_kind: dict[str, list[list[FaultRow]]] = {}
+    for fault in faults:
+        rows = by_kind.setdefault(fault.kind, [])
+        free = next((row for row in rows if row[-1].end <= fault.start), None)
+        if free is None and len(rows) < FAULT_ROWS_MAX:
+            rows.append([fault])
+        else:
+            (free or rows[-1]).append(fault)
+    return [row for rows in by_kind.values() for row in rows]
+
+
+def categorize_datacenters(bands: Sequence[series.ObservedStatusInterval]) -> dict[str, series.Category]:
+    """Return the legend's entry for each datacenter that served a query."""
+    colours = assign_colours({band.status for band in bands} - {series.NOWHERE})
+    categories = {name: series.Category(f"found in {name}", colour) for name, colour in colours.items()}
     if any(band.status == series.NOWHERE for band in bands):
-        colours[series.NOWHERE] = "#8a8a8a"
-    return colours
+        categories[series.NOWHERE] = series.Category("found nowhere", "#8a8a8a")
+    return categories
 
 
 class _ChartFactory:
-    """A factory of charts that share one time range and shade the same faults."""
+    """A factory of charts that share one time range, and shade the same faults and selection."""
 
     def __init__(
-        self,
-        span: BokehModel,
-        marks: Sequence[FaultChartStyleRecord],
-        fault_sources: list[BokehDataSource],
-        label: Callable[[str], str],
+        self, span: BokehModel, faults: list[list[FaultRow]], seconds: float, label: Callable[[str], str]
     ) -> None:
         self.label = label
         self.span = span
-        self.marks = marks
-        self.fault_sources = fault_sources
+        self.faults = [(row[0], _tabulate_faults(row, lane, seconds)) for lane, row in enumerate(faults)]
+        """The first fault of each row, and the row's data."""
 
     def draw_faults(self) -> Figure:
-        """Draw a timeline of the faults, a row per source. The browser hides labels that do not fit."""
-        lanes = [number for number, source in enumerate(self.fault_sources) if len(source)]
-        plot = Figure("faults", 24 * len(lanes) + 54, self.span, _make_axis_range(-0.5, len(lanes) - 0.5))
+        """Draw a timeline of the faults. The browser shortens labels that do not fit."""
+        count = len(self.faults)
+        plot = Figure("faults", 24 * count + 54, self.span, _make_axis_range(count - 0.5, -0.5))
         drawn = []
-        for lane, number in enumerate(reversed(lanes)):
-            source = self.fault_sources[number]
-            rows = len(source)
-            source.columns.update(
-                top=[lane + 0.4] * rows, bottom=[lane - 0.4] * rows, middle=[lane] * rows, shown=[""] * rows
-            )
-            source.attributes["name"] = "fault-words"
-            colour = self.marks[number].colour
-            drawn.append(
-                plot.add_glyph("Quad", source, _SIDES, fill_color=colour, fill_alpha=0.32, line_color=colour)
-            )
-            words = map_glyph_attributes_to_columns(x="left", y="middle", text="shown")
+        for first, source in self.faults:
+            drawn.append(plot.add_glyph("Quad", source, _SIDES, tag=first.colour, fill_alpha=0.32))
+            words = map_glyph_attributes_to_columns("x", "y", "text")
             plot.add_glyph(
-                "Text", source, words, tag="text", x_offset=5, text_font_size="12px", text_baseline="middle"
+                "Text", source, words, tag=_TEXT, x_offset=5, text_font_size="12px", text_baseline="middle"
             )
-        plot.add_tooltips(drawn, "<b>@what</b><br>@when")
-        names = {lane: self.marks[number].name for lane, number in enumerate(reversed(lanes))}
-        plot.set_ticks(range(len(lanes)), names)
+        plot.add_tooltips(drawn, _SHORT_TIP)
+        plot.set_ticks(range(count), {lane: first.kind for lane, (first, _) in enumerate(self.faults)})
         plot.grid.attributes["visible"] = False
         return plot
 
-    def draw_latency(self, operations: series.OperationColumns) -> Figure:
+    def draw_latency(self, latencies: NDArray[np.float64]) -> Figure:
         """Draw each operation's latency against the time of its completion."""
-        took = operations.end - operations.start
-        plot = self._new_figure(
-            "latency", 300, _make_latency_range(took[took > 0]), label="latency", log=True
-        )
-        density = _make_empty_data_source("latency-density", "image", "x", "y", "dw", "dh")
-        plot.add_glyph("ImageRGBA", density, map_glyph_attributes_to_columns("image", "x", "y", "dw", "dh"))
+        plot = self._new_figure("latency", 300, _make_latency_range(latencies), label="latency", log=True)
+        image = map_glyph_attributes_to_columns("image", "x", "y", "dw", "dh")
+        plot.add_glyph("ImageRGBA", _make_empty_data_source("latency-density", *image), image)
         points = [
             plot.add_glyph(
                 "Scatter",
-                _make_empty_data_source(f"latency-{outcome}", "x", "y", "marker"),
+                _make_empty_data_source(f"latency-{layer}", "x", "y", "marker"),
                 map_glyph_attributes_to_columns("x", "y", "marker"),
-                tag=outcome,
-                size=size,
-                fill_alpha=0.55 if outcome == "ok" else 0.9,
-                line_width=2 if outcome == "offence" else 0.5,
+                tag=colour,
+                size={"ok": 5, "offence": 11}.get(layer, 7),
+                fill_alpha=0.55 if layer == "ok" else 0.9,
+                line_width=0.5,
             )
-            for outcome, size in (("ok", 4), ("fail", 6), ("info", 6), ("offence", 12))
+            for layer, colour in _LAYERS.items()
         ]
         plot.add_tooltips(points, _TIP)
+        ring = _make_empty_data_source("latency-selected", *_POINT)
+        plot.add_glyph("Scatter", ring, _POINT, tag=_TEXT, size=20, fill_alpha=0, line_width=2)
         return plot
 
-    def draw_latency_quantiles(self, rates: series.RateAndLatencySeries) -> Figure:
-        finite = np.concatenate(
-            [values[np.isfinite(values) & (values > 0)] for values in rates.quantiles.values()]
-        )
-        y_range = _make_latency_range(finite)
-        plot = self._new_figure("quantiles", 190, y_range, label="latency", log=True)
-        middle = (rates.edges[1:] + rates.edges[:-1]) / 2
-        for (name, values), dash in zip(rates.quantiles.items(), ([], [], [6, 3], [2, 2]), strict=True):
-            source = BokehDataSource({"x": middle, "y": np.maximum(values, y_range.attributes["start"] / 10)})
-            plot.add_glyph(
-                "Line",
-                source,
-                map_glyph_attributes_to_columns("x", "y"),
-                tag=name,
-                line_width=2,
-                line_dash=dash,
-            )
+    def draw_latency_quantiles(self, latencies: NDArray[np.float64]) -> Figure:
+        plot = self._new_figure("quantiles", 190, _make_latency_range(latencies), label="latency", log=True)
+        for name, dash in {"p50": [], "p95": [], "p99": [6, 3], "max": [2, 2]}.items():
+            source = _make_empty_data_source(f"quantiles-{name}", *_POINT)
+            plot.add_glyph("Line", source, _POINT, tag=f"var(--{name})", line_width=2, line_dash=dash)
             # A bin between two empty bins has no line segment, so also draw points.
-            plot.add_glyph("Scatter", source, map_glyph_attributes_to_columns("x", "y"), tag=name, size=3)
+            plot.add_glyph("Scatter", source, _POINT, tag=f"var(--{name})", size=3)
         return plot
 
-    def draw_throughput(self, rates: series.RateAndLatencySeries) -> Figure:
-        high = max(1.0, *(float(values.max()) for values in (rates.ok, rates.fail, rates.info)))
-        plot = self._new_figure("rate", 190, _make_axis_range(0, high * 1.08), label="operations per second")
-        edges = np.repeat(rates.edges, 2)[1:-1]
-        for outcome in ("ok", "fail", "info"):
-            if not getattr(rates, outcome).any():
-                continue
-            source = BokehDataSource({"x": edges, "y": np.repeat(getattr(rates, outcome), 2)})
-            width = 2 if outcome == "ok" else 1.5
-            plot.add_glyph(
-                "Line", source, map_glyph_attributes_to_columns("x", "y"), tag=outcome, line_width=width
-            )
+    def draw_throughput(self) -> Figure:
+        plot = self._new_figure("rate", 190, _make_axis_range(0, 1), label="operations per second")
+        for outcome, category in series.OUTCOMES.items():
+            source = _make_empty_data_source(f"rate-{outcome}", *_POINT)
+            plot.add_glyph("Line", source, _POINT, tag=category.colour, line_width=1.75)
         return plot
 
-    def draw_timeline(self, operations: series.OperationColumns) -> Figure:
-        """Draw one row per client thread, with a bar for each operation from invocation to completion."""
-        count = len(operations.rows)
-        height = int(min(max(count * 18, 160), max(480, count * 8))) + 44
+    def draw_timeline(self, rows: Sequence[str]) -> Figure:
+        """Draw a bar for each operation, from invocation to completion."""
+        count = len(rows)
+        height = min(max(count * 18, 160), max(320, count * 14)) + 44
         plot = self._new_figure("timeline", height, _make_axis_range(count - 0.5, -0.5))
+
+        def add_layer(glyph: str, name: str, columns: Mapping[str, str], **values: Any) -> BokehModel:
+            source = _make_empty_data_source(f"timeline-{name}", *columns.values())
+            return plot.add_glyph(glyph, source, columns, **values)
+
+        sides = map_glyph_attributes_to_columns(*_SIDES, "fill_alpha")
         bars = [
-            plot.add_glyph(
-                "Quad",
-                _make_empty_data_source(f"timeline-{outcome}", *_SIDES),
-                _SIDES,
-                tag=outcome,
-                line_width=2 if outcome == "offence" else 0.5,
-            )
-            for outcome in ("ok", "fail", "info", "offence")
+            add_layer("Quad", name, sides, tag=colour, line_width=0.5) for name, colour in _LAYERS.items()
         ]
-        flags = plot.add_glyph(
-            "Scatter",
-            _make_empty_data_source("timeline-flag", "x", "y"),
-            map_glyph_attributes_to_columns("x", "y"),
-            tag="offence",
-            marker="inverted_triangle",
-            size=11,
-        )
-        plot.add_glyph(
-            "Text",
-            _make_empty_data_source("timeline-words", "left", "middle", "text", "ink"),
-            map_glyph_attributes_to_columns("text", x="left", y="middle", text_color="ink"),
-            x_offset=4,
-            text_baseline="middle",
-            text_font_size="11px",
-        )
-        plot.add_tooltips([*bars, flags], _TIP)
+        bars.append(add_layer("Scatter", "flag", _POINT, tag=_OFFENCE, marker="inverted_triangle", size=11))
+        plot.add_tooltips(bars, _TIP)
+        add_layer("Quad", "selected", _SIDES, tag=_TEXT, fill_alpha=0, line_width=2.5)
+        words = map_glyph_attributes_to_columns("x", "y", "text", "text_align", "text_color")
+        add_layer("Text", "words", words, text_baseline="middle", text_font_size="11px")
         first: dict[str, int] = {}
-        for row, node in enumerate(operations.rows):
+        for row, node in enumerate(rows):
             first.setdefault(node, row)
         starts = [*first.values(), count]
         centres = [(a + b - 1) / 2 for a, b in pairwise(starts)]
@@ -275,7 +222,7 @@ class _ChartFactory:
         plot = self._new_figure("clocks", 240, _make_axis_range(low * 1.08, high * 1.08), label="offset")
         plot.set_ticks(ticks, ticks)
         drawn = []
-        for node, colour in assign_clock_colours(offsets).items():
+        for node, colour in assign_colours(offsets).items():
             times, values = offsets[node]
             source = BokehDataSource(
                 {
@@ -283,22 +230,12 @@ class _ChartFactory:
                     "y": np.array([_clock_offset_to_y_coordinate(one) for one in values]),
                     "what": [f"{node}: {one:+.6f} s" for one in values],
                     "when": [f"{at:.3f} s" for at in times],
+                    "node": [node] * len(times),
                 }
             )
-            plot.add_glyph(
-                "Line", source, map_glyph_attributes_to_columns("x", "y"), line_color=colour, line_width=1.5
-            )
-            drawn.append(
-                plot.add_glyph(
-                    "Scatter",
-                    source,
-                    map_glyph_attributes_to_columns("x", "y"),
-                    size=5,
-                    fill_color=colour,
-                    line_color=colour,
-                )
-            )
-        plot.add_tooltips(drawn, "<b>@what</b><br>@when")
+            plot.add_glyph("Line", source, _POINT, tag=colour, line_width=1.5)
+            drawn.append(plot.add_glyph("Scatter", source, _POINT, tag=colour, size=5))
+        plot.add_tooltips(drawn, _SHORT_TIP)
         return plot
 
     def draw_usage(self, usage: Usage, field: str) -> Figure:
@@ -311,27 +248,22 @@ class _ChartFactory:
             x, y = usage[node]["end"], usage[node][field]
             ends = {"x0": x[:-1], "y0": y[:-1], "x1": x[1:], "y1": y[1:]}
             is_sample, is_joined = np.isfinite(x), np.isfinite(np.diff(x))
-            lines = BokehDataSource({name: values[is_joined] for name, values in ends.items()})
+            lines = {name: values[is_joined] for name, values in ends.items()}
+            source = BokehDataSource({**lines, "node": [node] * int(is_joined.sum())})
             plot.add_glyph(
-                "Segment", lines, map_glyph_attributes_to_columns(*ends), line_color=colour, line_width=1.5
+                "Segment", source, map_glyph_attributes_to_columns(*ends), tag=colour, line_width=1.5
             )
-            source = BokehDataSource(
-                {"x": x[is_sample], "y": y[is_sample], "who": [node] * int(is_sample.sum())}
-            )
-            columns = map_glyph_attributes_to_columns("x", "y")
-            drawn.append(
-                plot.add_glyph("Scatter", source, columns, size=3, fill_color=colour, line_color=colour)
-            )
-        plot.add_tooltips(drawn, f"<b>@who: @y{{0,0.[00]}} {label}</b><br>@x{{0.0}} s")
+            points = {"x": x[is_sample], "y": y[is_sample], "node": [node] * int(is_sample.sum())}
+            drawn.append(plot.add_glyph("Scatter", BokehDataSource(points), _POINT, tag=colour, size=3))
+        plot.add_tooltips(drawn, f"<b>@node: @y{{0,0.[00]}} {label}</b><br>@x{{0.0}} s")
         return plot
 
-    def draw_membership(
-        self, bands: Sequence[series.ObservedStatusInterval], nodes: Sequence[str], name: str = "membership"
-    ) -> Figure:
+    def draw_membership(self, pool: PoolViews) -> Figure:
         """Draw a timeline of each member's status, with one line for each node that observes it.
 
         In a large cluster, the observers are merged into one line per member.
         """
+        nodes, bands = pool.members, series.condense_views(pool.intervals, pool.members)
         single = len(nodes) > series.OBSERVERS_MAX
         pairs = {(band.target, band.observer) for band in bands}
         order = {node: place for place, node in enumerate(nodes)}
@@ -339,35 +271,31 @@ class _ChartFactory:
         factors: list[Any] = [target for target, _ in ordered] if single else ordered
         rows = BokehModel("FactorRange", factors=factors[::-1], range_padding=0.02, group_padding=0.7)
         height = max(120, len(factors) * (14 if single else 17) + (0 if single else 8 * len(nodes))) + 44
-        plot = self._new_figure(name, height, rows)
+        plot = self._new_figure(f"membership{pool.name}", height, rows)
+
+        def locate(band: series.ObservedStatusInterval) -> Any:
+            return band.target if single else (band.target, band.observer)
+
+        def tabulate(chosen: Sequence[series.ObservedStatusInterval], name: str) -> BokehDataSource:
+            return _tabulate_intervals(
+                chosen,
+                y=[*map(locate, chosen)],
+                node=[band.target if single else band.observer for band in chosen],
+                what=[f"{band.target} at {band.observer}: {name}" for band in chosen],
+            )
+
         drawn = []
-        for status in series.STATUSES:
-            chosen = [band for band in bands if _normalize_member_status(band.status) == status]
-            source = BokehDataSource(
-                {
-                    "y": [band.target if single else (band.target, band.observer) for band in chosen],
-                    "left": [band.start for band in chosen],
-                    "right": [band.end for band in chosen],
-                    "what": [f"{band.observer} sees {band.target}: {band.status}" for band in chosen],
-                    "when": [_format_interval(band.start, band.end) for band in chosen],
-                }
-            )
-            bars = plot.add_glyph(
-                "HBar",
-                source,
-                map_glyph_attributes_to_columns("y", "left", "right"),
-                tag=status,
-                height=0.82,
-                line_width=0,
-                hatch_pattern={"suspect": "/", "failed": "x"}.get(status, " "),
-                hatch_scale=7,
-                hatch_alpha=0.2,
-                hatch_weight=1,
-                hatch_color="black",
-            )
-            drawn.append(bars)
-        plot.add_tooltips(drawn, "<b>@what</b><br>@when")
-        plot.grid.attributes["visible"] = False
+        for status in sorted({band.status for band in bands}):
+            category = series.STATUSES.get(status, series.OTHER_STATUS._replace(name=status))
+            source = tabulate([band for band in bands if band.status == status], category.name)
+            pattern = {"suspect": "/", "failed": "x"}.get(status, " ")
+            hatch = {"hatch_pattern": pattern, "hatch_scale": 7, "hatch_alpha": 0.2, "hatch_color": "black"}
+            drawn.append(_add_bands(plot, source, category.colour, **hatch))
+        cited = [one for one in pool.offending if locate(one) in factors]
+        flags = tabulate(cited, "offending response")
+        point = map_glyph_attributes_to_columns("y", x="left")
+        drawn.append(plot.add_glyph("Scatter", flags, point, tag=_TEXT, marker="inverted_triangle", size=13))
+        plot.add_tooltips(drawn, _SHORT_TIP)
         if not single:
             plot.axis.attributes |= {
                 "group_text_font_size": "12px",
@@ -387,29 +315,22 @@ class _ChartFactory:
         rows = BokehModel("FactorRange", factors=lanes[::-1], range_padding=0.02)
         plot = self._new_figure("answers", max(120, 19 * len(lanes)) + 44, rows)
         drawn = []
-        for datacenter, colour in assign_datacenter_colours(bands).items():
+        for datacenter, category in categorize_datacenters(bands).items():
             chosen = [band for band in bands if band.status == datacenter]
-            source = BokehDataSource(
-                {
-                    "y": [self.label(band.observer) for band in chosen],
-                    "left": [band.start for band in chosen],
-                    "right": [band.end for band in chosen],
-                    "what": [f"{band.observer} finds {band.target} in {datacenter}" for band in chosen],
-                    "when": [_format_interval(band.start, band.end) for band in chosen],
-                }
+            source = _tabulate_intervals(
+                chosen,
+                y=[self.label(band.observer) for band in chosen],
+                node=[band.observer for band in chosen],
+                what=[f"{band.target} via {band.observer}: {category.name}" for band in chosen],
             )
-            sides = map_glyph_attributes_to_columns("y", "left", "right")
-            drawn.append(
-                plot.add_glyph("HBar", source, sides, height=0.8, fill_color=colour, line_color=colour)
-            )
-        plot.add_tooltips(drawn, "<b>@what</b><br>@when")
-        plot.grid.attributes["visible"] = False
+            drawn.append(_add_bands(plot, source, category.colour))
+        plot.add_tooltips(drawn, _SHORT_TIP)
         return plot
 
     def _new_figure(
         self, name: str, height: int, y_range: BokehModel, *, label: str = "", log: bool = False
     ) -> Figure:
-        """Return an empty figure with the faults shaded in its background."""
+        """Return an empty figure with the faults and the selected operation shaded in its background."""
         plot = Figure(name, height, self.span, y_range, label=label, log=log)
         if log:
             is_narrow = y_range.attributes["end"] < 200 * y_range.attributes["start"]
@@ -417,24 +338,48 @@ class _ChartFactory:
                 step * 10.0**power for power in range(-9, 5) for step in ((1, 2, 5) if is_narrow else (1,))
             ]
             plot.set_ticks(ticks, {tick: _format_duration_tick(tick) for tick in ticks})
-        for mark, source in zip(self.marks, self.fault_sources, strict=True):
-            if len(source):
-                plot.add_glyph(
-                    "VStrip",
-                    source,
-                    map_glyph_attributes_to_columns(x0="left", x1="right"),
-                    level="underlay",
-                    fill_color=mark.colour,
-                    fill_alpha=0.13,
-                    line_color=mark.colour,
-                    line_alpha=0.35,
-                )
+        strip = map_glyph_attributes_to_columns(x0="left", x1="right")
+        shades = [(first.colour, source) for first, source in self.faults]
+        for colour, source in (*shades, (_SELECTED, _make_empty_data_source("selected", "left", "right"))):
+            plot.add_glyph(
+                "VStrip", source, strip, tag=colour, level="underlay", fill_alpha=0.1, line_alpha=0.35
+            )
         return plot
 
 
-def assign_clock_colours(offsets: Iterable[str]) -> dict[str, str]:
-    """Return a colour for each node whose clock was read."""
-    return {node: DATACENTERS[number % len(DATACENTERS)] for number, node in enumerate(sorted(offsets))}
+def _tabulate_intervals(
+    intervals: Sequence[series.ObservedStatusInterval], **columns: Sequence[Any]
+) -> BokehDataSource:
+    left, right = [one.start for one in intervals], [one.end for one in intervals]
+    return BokehDataSource(
+        {"left": left, "right": right, "when": [*map(_format_interval, left, right)], **columns}
+    )
+
+
+def _tabulate_faults(faults: Sequence[FaultRow], lane: int, seconds: float) -> BokehDataSource:
+    left, right = [one.start for one in faults], [min(one.end, seconds) for one in faults]
+    names = [f"{one.number}. {one.label}{' (no effect)' * one.has_missed}" for one in faults]
+    same = {"y": lane, "top": lane - 0.4, "bottom": lane + 0.4, "text": ""}
+    columns = {
+        "left": left,
+        "right": right,
+        "x": left,
+        "until": [one.counted_until for one in faults],
+        "what": names,
+        "when": [*map(_format_interval, left, right)],
+    }
+    return BokehDataSource(columns | {name: [value] * len(faults) for name, value in same.items()}, "faults")
+
+
+def _add_bands(plot: Figure, source: BokehDataSource, colour: str, **values: Any) -> BokehModel:
+    plot.grid.attributes["visible"] = False
+    sides = map_glyph_attributes_to_columns("y", "left", "right")
+    return plot.add_glyph("HBar", source, sides, tag=colour, height=0.82, line_width=0.5, **values)
+
+
+def assign_colours(names: Iterable[str]) -> dict[str, str]:
+    """Return a colour for each of some nodes or datacenters."""
+    return {name: DATACENTERS[number % len(DATACENTERS)] for number, name in enumerate(sorted(names))}
 
 
 _OFFSETS = {
@@ -461,6 +406,7 @@ def _make_axis_range(start: float, end: float) -> BokehModel:
 
 def _make_latency_range(values: NDArray[np.float64]) -> BokehModel:
     """Return an axis range that covers all the latencies, and is wide enough for two labels."""
+    values = values[values > 0]
     low, high = (float(values.min()), float(values.max())) if len(values) else (1e-3, 1.0)
     return _make_axis_range(low / 1.5, max(high * 1.5, low * 4))
 
@@ -468,10 +414,6 @@ def _make_latency_range(values: NDArray[np.float64]) -> BokehModel:
 def _make_empty_data_source(name: str, *names: str) -> BokehDataSource:
     """Return a data source with empty columns, which the browser fills."""
     return BokehDataSource({column: [] for column in (*names, "what", "when", "who", "hint")}, name)
-
-
-def _normalize_member_status(status: str) -> str:
-    return status if status in series.STATUSES else "unknown"
 
 
 def _format_duration_tick(seconds: float) -> str:

@@ -18,7 +18,7 @@ from textwrap import wrap
 import msgspec
 
 from splitbrain.harness.history import History
-from splitbrain.harness.report.evidence import CHARACTER_WIDTH
+from splitbrain.harness.report.evidence import CHARACTER_WIDTH, list_operation_indices
 from splitbrain.harness.report.formatting import format_value
 from splitbrain.harness.verdict import Evidence
 
@@ -80,6 +80,8 @@ class CycleStepDescription:
     following: str
     edge: str
     why: str
+    place: int | None
+    """The transaction's index in `History.operations`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,7 +104,7 @@ def lay_out_diagram(history: History | None, evidence: Evidence) -> CycleDiagram
         return None
     names = _name_transactions(history, steps)
     words = [
-        CycleStepDescription(name, step.text, following, step.edge, step.why)
+        CycleStepDescription(name, step.text, following, step.edge, step.why, _find_place(history, step.op))
         for step, name, following in zip(steps, names, [*names[1:], names[0]], strict=True)
     ]
     if not 2 <= len(words) <= BOXES_MAX:
@@ -129,6 +131,11 @@ def lay_out_diagram(history: History | None, evidence: Evidence) -> CycleDiagram
     ]
     bottom = max(y for _, y in centres) + height / 2 + 2 + (_BEND if len(words) == 2 else 0)
     return CycleDiagram(max(x for x, _ in centres) + width / 2 + 2, bottom, boxes, arrows, words)
+
+
+def _find_place(history: History | None, event: int) -> int | None:
+    cited = Evidence(summary="", operations=[event])
+    return None if history is None else next(iter(list_operation_indices(history, cited)), None)
 
 
 def _name_transactions(history: History | None, steps: list[_RecordedCycleStep]) -> list[str]:

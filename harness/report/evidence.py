@@ -224,7 +224,7 @@ def _format_bar_label(history: History, operation_index: int, evidence: Evidence
     if culprit:
         mark = _MARKS.get(str(evidence.details.get("kind")))
         return f"{label} ({mark})" if mark else label
-    return label if outcome == OK else f"{label} ({'failed' if outcome == 2 else 'unknown'})"
+    return label if outcome == OK else f"{label} ({'rejected' if outcome == 2 else 'unknown'})"
 
 
 def _find_anomalous_operation(evidence: Evidence, named: list[int], history: History) -> int | None:

@@ -58,6 +58,12 @@ class FaultRow:
     def has_missed(self) -> bool:
         return self.span is not None and self.span.has_missed
 
+    @property
+    def counted_until(self) -> float:
+        """The end of the period that `sides` count, which a click shows. An instant gets a second."""
+        end = self.end if self.span is None else self.span.stopped
+        return end if end > self.start else self.start + 1
+
     def describe_effects(self) -> str:
         """Say which operations succeeded during the fault and which nodes led, or return ""."""
         counts = [

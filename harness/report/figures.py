@@ -109,7 +109,7 @@ class Figure(BokehModel):
         """Draw a Bokeh glyph, such as a "Line" or "Quad", for the rows of `source`, and return its renderer.
 
         `fields` maps the glyph's attributes to columns. Other keyword arguments set attributes that all rows
-        share. `tag` names the theme colour that `page.js` applies, and `level` is Bokeh's drawing layer.
+        share. `tag` is the CSS colour that `page.js` applies, and `level` is Bokeh's drawing layer.
         """
         given = {name: {"type": "field", "field": column} for name, column in fields.items()}
         one_for_all = glyph == "Line"

@@ -93,6 +93,8 @@ class LinearizationBar:
     note: str
     """The full description of the operation."""
     step: LinearizationPoint | None
+    place: int | None
+    """The index in `History.operations`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -190,6 +192,7 @@ class _LinearizationLayout:
                     kind,
                     self._describe_operation(at),
                     step.get(at),
+                    self.places[at],
                 )
             )
         finish = self.moments[self.stuck][1] if self.stuck is not None else None

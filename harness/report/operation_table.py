@@ -14,7 +14,7 @@ from splitbrain.harness.verdict import Evidence
 
 ROWS_MAX = 6
 _NEIGHBOURS = 3
-_OUTCOMES = {OK: "succeeded", FAIL: "failed"}
+_OUTCOMES = {OK: "succeeded", FAIL: "rejected"}
 
 
 class OperationRow(NamedTuple):
@@ -31,6 +31,8 @@ class OperationRow(NamedTuple):
     """The status and the start of its response, if the history has them."""
     identifier: int | None = None
     """The `{id}` that it sent, if it is one of a system file's `[operations]`."""
+    place: int | None = None
+    """Its index in `History.operations`."""
 
 
 def list_rows(history: History, finding: Finding) -> tuple[list[OperationRow], int]:
@@ -85,12 +87,6 @@ def list_nearest_rows(history: History, finding: Finding) -> list[OperationRow]:
     ]
 
 
-def list_rows_with_responses(history: History, evidence: Evidence) -> list[OperationRow]:
-    """Return the first operations of the evidence whose responses were recorded."""
-    places = list_operation_indices(history, evidence)[: 2 * ROWS_MAX]
-    return [row for place in places if (row := _build_row(history, place, is_marked=False)).response]
-
-
 def _build_row(history: History, place: int, *, is_marked: bool) -> OperationRow:
     columns = history.operations
     begun, outcome = history.ops[int(columns.invoke[place])], int(columns.outcome[place])
@@ -113,4 +109,5 @@ def _build_row(history: History, place: int, *, is_marked: bool) -> OperationRow
         is_marked,
         response,
         begun.value if begun.f == "submit" and isinstance(begun.value, int) else None,
+        place,
     )

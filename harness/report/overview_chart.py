@@ -19,41 +19,24 @@ from itertools import groupby, pairwise
 from typing import NamedTuple
 
 import numpy as np
+from numpy.typing import NDArray
 
 from splitbrain.harness.history import FAIL, INFO, OK, History
 from splitbrain.harness.report import charts, series
 from splitbrain.harness.report.fault_table import FaultRow
 from splitbrain.harness.report.findings import Finding
-from splitbrain.harness.report.formatting import pluralize
+from splitbrain.harness.report.formatting import format_outcome, pluralize
 from splitbrain.harness.report.member_views import MEMBERS, WAN_MEMBERS, PoolViews
 from splitbrain.harness.report.overview import Overview
-from splitbrain.harness.report.series import Floats, ObservedStatusInterval
+from splitbrain.harness.report.series import Category, ObservedStatusInterval
+
+Floats = NDArray[np.float64]
 
 _LANES_MAX = 20
 """With more lanes than this, the nodes of each group share one."""
 _FAULT_LANES_MAX = 3
 _BINS_MIN, _BINS_MAX = 30, 240
 _OPERATIONS_PER_BIN = 3
-
-
-class Category(NamedTuple):
-    """An entry of the legend."""
-
-    name: str
-    colour: str
-
-
-_SUCCEEDED = Category("succeeded", "var(--ok)")
-_REJECTED = Category("rejected, without effect", "var(--left)")
-_UNKNOWN = Category("unknown outcome, such as a timeout", "var(--info)")
-_STATUSES = {
-    "failed": Category("seen as failed (unreachable)", "var(--fail)"),
-    "suspect": Category("suspected", "var(--suspect)"),
-    "left": Category("seen as having left", "var(--left)"),
-    series.UNLISTED: Category("missing from the list of members", "var(--p99)"),
-    "alive": Category("seen as alive", "var(--alive)"),
-}
-_OTHER_STATUS = Category("another status", "var(--p95)")
 
 
 class Bar(NamedTuple):
@@ -64,6 +47,7 @@ class Bar(NamedTuple):
     text: str
     title: str
     colour: str = ""
+    fault: FaultRow | None = None
 
 
 class Lane(NamedTuple):
@@ -117,7 +101,8 @@ def lay_out_chart(
         caption = "Bars count the operations that ended. In a gap, clients waited."
         if overview.leaders.periods and overview.leaders.is_polled:
             caption += " The leader is known only during faults."
-    step = series.round_up_bin_width(seconds / 8)
+    power = 10.0 ** math.floor(math.log10(seconds / 8))
+    step = next(step * power for step in (1, 2, 5, 10) if step * power >= seconds / 8.00001)
     ticks = {f"{at:g} s": round(100 * at / seconds, 2) for at in np.arange(0, seconds * 0.97, step).tolist()}
     faults = _lay_out_faults(overview.faults, seconds)
     if any(
@@ -146,7 +131,7 @@ def _lay_out_faults(rows: Sequence[FaultRow], seconds: float) -> list[list[Bar]]
     for row in (row for row in rows if not row.has_missed):
         lane = next((lane for lane, end in enumerate(ends) if end <= row.start), ends.index(min(ends)))
         text, title = f"{row.number}. {row.label}", f"Fault {row.number}: {row.sentence}"
-        lanes[lane].append(Bar(*_place(row.start, row.end, seconds), text, title, row.colour))
+        lanes[lane].append(Bar(*_place(row.start, row.end, seconds), text, title, row.colour, row))
         ends[lane] = max(ends[lane], row.end)
     return [lane for lane in lanes if lane]
 
@@ -163,8 +148,9 @@ def _lay_out_operations(overview: Overview, history: History, seconds: float) ->
     lanes = {name: _assign_lanes(nodes, len(codes)) for name, nodes in by_datacenter.items()}
     per_lane = len(operations) // sum(map(len, lanes.values()))
     bins = min(max(per_lane // _OPERATIONS_PER_BIN, _BINS_MIN), _BINS_MAX)
-    is_ok, is_fail = operations.outcome == OK, operations.outcome == FAIL
-    outcomes = {_SUCCEEDED: is_ok, _REJECTED: is_fail, _UNKNOWN: operations.outcome == INFO}
+    outcomes = {
+        series.OUTCOMES[format_outcome(code)]: operations.outcome == code for code in (OK, FAIL, INFO)
+    }
 
     def count(nodes: Sequence[str]) -> dict[Category, Floats]:
         is_here = np.isin(hosts, [codes[node] for node in nodes])
@@ -199,7 +185,7 @@ def _lay_out_views(pools: Sequence[PoolViews], seconds: float) -> list[Group]:
             targets = set(members)
             views = [one for one in pool.intervals if one.target in targets and one.observer != one.target]
             if views:
-                lanes.append(_stack(label, _count_views(views, _STATUSES, seconds), 1))
+                lanes.append(_stack(label, _count_views(views, series.STATUSES, seconds), 1))
         subject = "How the other members saw each member"
         if lanes:
             groups.append(Group(f"{pool.name}: {subject.lower()}" if pool.name else subject, lanes))
@@ -209,10 +195,7 @@ def _lay_out_views(pools: Sequence[PoolViews], seconds: float) -> list[Group]:
 def _lay_out_answers(overview: Overview, history: History, seconds: float) -> list[Group]:
     """Return a group that shows in which datacenter the clients found a service, if they looked for one."""
     answers = series.extract_datacenter_intervals(history)
-    categories = {
-        name: Category("found nowhere" if name == series.NOWHERE else f"found in {name}", colour)
-        for name, colour in charts.assign_datacenter_colours(answers).items()
-    }
+    categories = charts.categorize_datacenters(answers)
     lanes = []
     for name, nodes in overview.topology.datacenters.items():
         if views := [one for one in answers if one.observer in nodes]:
@@ -229,10 +212,10 @@ def _count_views(
     views: Iterable[ObservedStatusInterval], categories: Mapping[str, Category], seconds: float
 ) -> dict[Category, Floats]:
     """Count the views of each category that touch each bin, so that the shortest view still shows."""
-    counts = {category: np.zeros(_BINS_MAX) for category in (_OTHER_STATUS, *categories.values())}
+    counts = {category: np.zeros(_BINS_MAX) for category in (series.OTHER_STATUS, *categories.values())}
     for view in views:
         first, last = (min(int(at / seconds * _BINS_MAX), _BINS_MAX - 1) for at in (view.start, view.end))
-        counts[categories.get(view.status, _OTHER_STATUS)][first : last + 1] += 1
+        counts[categories.get(view.status, series.OTHER_STATUS)][first : last + 1] += 1
     return counts
 
 

@@ -9,6 +9,7 @@ import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from splitbrain.harness.history import FAIL, OK
 from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.records.failure_kinds import format_title
 from splitbrain.harness.records.standings import is_open
@@ -27,17 +28,15 @@ from splitbrain.harness.store.fallback import format_fallback_notices
 from splitbrain.harness.store.paths import LOGS
 from splitbrain.harness.store.public_files import PublicFiles
 from splitbrain.harness.store.signatures import list_symptom_keys
+from splitbrain.harness.verdict import Evidence
 
 if TYPE_CHECKING:
-    import numpy as np
-    from numpy.typing import NDArray
-
-    from splitbrain.harness.report import series
     from splitbrain.harness.report.overview import Overview
     from splitbrain.harness.report.story import Analysis
 
 
 _HERE = Path(__file__).parent
+_SCRIPTS = ("view", "operations", "protocol", "logs", "page")
 
 
 def write(directory: Path) -> Path:
@@ -91,9 +90,7 @@ def _render(analysis: Analysis, *, has_issue: bool, has_logs: bool) -> str:
     if run.results is not None and is_open(run.results.standings):
         tone = "doubt" if any(standing.doubt for standing in run.results.standings) else "kept"
         name = formatting.KNOWN_FAILURE if tone == "kept" else formatting.OUTCOME_NAMES["unknown"]
-    scripts = {
-        name: (_HERE / f"{name}.js").read_text(encoding="utf-8") for name in ("page", "logs", "protocol")
-    }
+    scripts = {name: (_HERE / f"{name}.js").read_text(encoding="utf-8") for name in _SCRIPTS}
     command = format_published_command(run.test, run.directory) if run.test is not None else ""
     return pages.render(
         _HERE / "page.html",
@@ -159,7 +156,6 @@ def _build_report_content(analysis: Analysis) -> tuple[dict[str, Any], dict[str,
         invariant_proof,
         linearization,
         logs,
-        operation_table,
         overview_chart,
         protocol,
         series,
@@ -173,37 +169,26 @@ def _build_report_content(analysis: Analysis) -> tuple[dict[str, Any], dict[str,
     seconds = series.get_duration_seconds(history) if history is not None else 0.0
     data: dict[str, Any] = {"seconds": seconds}
     shown: dict[str, Any] = {
-        "seconds": seconds, "marks": [], "functions": [], "latencies": [], "operations": 0, "ended": {},
-        "pictures": [], "steps": [], "answered_by": {}, "clocks": {}, "pools": [], "chart": None,
+        "seconds": seconds, "operations": 0, "ended": {}, "outcomes": series.OUTCOMES,
+        "steps": [], "answered_by": {}, "clocks": {}, "pools": [], "chart": None,
         "overview": overview, "processes": {},
         "has": dict.fromkeys(("faults", "operations", "offences"), False), "events": 0,
     }  # fmt: skip
+    findings = [one.finding for one in reversed(analysis.explanations)]
+    ordered = order_evidence(run.results, findings) if run.results is not None else []
     if history is not None:
-        shown |= _build_history_content(overview, data)
+        proofs = [one for verdict, one in ordered if verdict.valid in ("invalid", "allowed")]
+        affected = [op.index for finding in findings for op in finding.affected]
+        shown |= _build_history_content(overview, proofs, affected, data)
         main = next((one.finding for one in analysis.explanations), None)
         shown["chart"] = overview_chart.lay_out_chart(overview, shown["pools"], main)
     pictures = []
     lasted: list[shades.LabelledFault] = shown.pop("lasted", [])
-    findings = [one.finding for one in reversed(analysis.explanations)]
-    for verdict, one in order_evidence(run.results, findings) if run.results is not None else []:
+    for verdict, one in ordered:
         drawn = evidence.lay_out_diagram(history, one, lasted) if history is not None else None
         order = linearization.lay_out_diagram(history, one, lasted)
         pictures.append((verdict, one, drawn, order, cycle.lay_out_diagram(history, one)))
-    if "operations" in data:
-        data["operations"]["offending"] = sorted(
-            {
-                place
-                for verdict, _, drawn, *_ in pictures
-                if drawn and verdict.valid in ("invalid", "allowed")
-                for place in drawn.places
-            }
-        )
-        shown["has"]["offences"] = bool(data["operations"]["offending"])
     shown["pictures"] = pictures
-    shown["evidence_responses"] = [
-        operation_table.list_rows_with_responses(history, one) if history is not None else []
-        for _, one, *_ in pictures
-    ]
     shown["explanations"] = analysis.explanations
     shown["server_states"] = [
         invariant_proof.list_server_states(run, one.finding.violation) for one in analysis.explanations
@@ -221,6 +206,7 @@ def _build_report_content(analysis: Analysis) -> tuple[dict[str, Any], dict[str,
         *({"at": one.finding.at, "kind": "wrong", "text": one.sentences[0]} for one in shown["explanations"]),
     ]
     shown["logs"] = found
+    data["nodes"] = {log.node: overview.topology.label(log.node) for log in found}
     if steps := account.list_protocol_events(run, found):
         data["protocol"] = protocol.build_protocol_diagram_data(
             steps, run.nodes, lasted, run.results, history
@@ -232,13 +218,16 @@ def _build_report_content(analysis: Analysis) -> tuple[dict[str, Any], dict[str,
     return data, shown
 
 
-def _build_history_content(overview: Overview, data: dict[str, Any]) -> dict[str, Any]:
+def _build_history_content(
+    overview: Overview, proofs: list[Evidence], affected: list[int], data: dict[str, Any]
+) -> dict[str, Any]:
     """Build the parts of the report that show the history.
 
     Add the charts and operations to `data`, which the page's JavaScript reads, and return the variables for
-    the HTML template.
+    the HTML template. The operations of `proofs` and of the events `affected` are marked as offending.
     """
-    from splitbrain.harness.report import charts, member_views, script_steps, series, shades
+    from splitbrain.harness.report import charts, member_views, operation_list, script_steps, series, shades
+    from splitbrain.harness.report.evidence import list_operation_indices
     from splitbrain.harness.report.usage import assign_usage_colours, read_usage
 
     run = overview.run
@@ -246,21 +235,22 @@ def _build_history_content(overview: Overview, data: dict[str, Any]) -> dict[str
     history, nodes = run.history, run.nodes
     marks = run.test.marks if run.test is not None else []
     hosts = [*dict.fromkeys([*nodes, *(run.test.roles.requests_to if run.test else ())])]
-    operations = series.build_operation_columns(history, run.test, hosts)
+    row, rows = operation_list.assign_rows(history, run.test.concurrency if run.test else 0, hosts)
+    start, end = operation_list.measure_operations(history)
+    cited = [*affected, *(event for proof in proofs for event in proof.operations)]
+    offending = list_operation_indices(history, Evidence(summary="", operations=cited))
     faults = series.extract_fault_intervals(history, marks, nodes)
-    pools = member_views.list_pools(history, overview.topology)
+    pools = member_views.list_pools(history, overview.topology, proofs)
     answers = series.extract_datacenter_intervals(history)
     offsets = series.extract_clock_offsets(history)
     usage = read_usage(run.directory, run.warnings)
-    latencies = series.build_latency_table(history)
+    has_faults = bool(overview.faults and len(history))
     if len(history):
         data["charts"] = charts.build_bokeh_document(
             series.get_duration_seconds(history),
-            operations,
-            faults,
-            marks,
-            series.compute_rates(history),
-            (),
+            (end - start) / 1e6,
+            rows,
+            overview.faults,
             answers,
             offsets,
             nodes,
@@ -268,56 +258,25 @@ def _build_history_content(overview: Overview, data: dict[str, Any]) -> dict[str
             usage=usage,
             label=overview.topology.label,
         )
-        data["operations"] = {
-            **_encode_times(operations),
-            "outcome": _encode_column(operations.outcome),
-            "f": _encode_column(operations.f),
-            "process": _encode_column(operations.process),
-            "row": _encode_column(operations.row),
-            "fs": operations.fs,
-            "rows": operations.rows,
-            "text": operations.text,
-            "hints": operations.hints,
-            "markers": list(charts.MARKERS),
+    if rows:
+        data["operations"] = operation_list.encode_operations(history, row) | {
+            "offending": offending,
+            "outcomes": {outcome: category.name for outcome, category in series.OUTCOMES.items()},
+            "glosses": [(f, formatting.add_gloss(f)) for f in history.fs],
         }
-    used = {operations.fs[code] for code in set(operations.f.tolist())}
+    ok, fail = (int((history.operations.outcome == code).sum()) for code in (OK, FAIL))
     return {
-        "marks": [mark for number, mark in enumerate(marks) if any(fault.mark == number for fault in faults)],
         "steps": script_steps.list_script_steps(run),
         "lasted": shades.label_faults(faults, marks),
-        "functions": [(code, f) for code, f in enumerate(operations.fs) if f in used],
-        "latencies": latencies,
-        "operations": len(operations.start),
+        "operations": len(row),
         "events": len(history),
-        "ended": {
-            outcome: sum(getattr(row, outcome) for row in latencies if row.f != "all" or len(latencies) == 1)
-            for outcome in ("ok", "fail", "info")
-        },
-        "answered_by": charts.assign_datacenter_colours(answers),
-        "clocks": charts.assign_clock_colours(offsets),
+        "ended": {"ok": ok, "fail": fail, "info": len(row) - ok - fail},
+        "answered_by": charts.categorize_datacenters(answers),
+        "clocks": charts.assign_colours(offsets),
         "processes": assign_usage_colours(usage),
         "pools": pools,
-        "has": {"faults": bool(faults), "operations": bool(len(operations.start)), "offences": False},
+        "has": {"faults": has_faults, "operations": bool(row), "offences": bool(offending)},
     }
-
-
-def _encode_times(operations: series.OperationColumns) -> dict[str, dict[str, str]]:
-    """Encode the operations' times for the page, as two columns of whole microseconds.
-
-    The column "since" has the time since the previous operation's start, and "took" has each operation's
-    duration. Such small numbers compress better than absolute times.
-    """
-    import numpy as np
-
-    start, end = (np.rint(times * 1e6).astype(np.int64) for times in (operations.start, operations.end))
-    return {
-        "since": _encode_column(np.diff(start, prepend=0).astype(np.uint32)),
-        "took": _encode_column((end - start).astype(np.uint32)),
-    }
-
-
-def _encode_column(values: NDArray[np.generic]) -> dict[str, str]:
-    return {"type": values.dtype.name, "base64": base64.b64encode(values.tobytes()).decode()}
 
 
 def _encode_json(data: dict[str, Any]) -> bytes:

@@ -1,6 +1,6 @@
-"""Computes the charts' data from a history: operations, faults, rates, quantiles and membership.
+"""Extracts periods from a history: those of faults, of members' statuses and of serving datacenters.
 
-All times are seconds since the run began. An operation's `place` is its index in `History.operations`.
+All times are seconds since the run began.
 """
 
 from __future__ import annotations
@@ -8,60 +8,44 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Final
+from typing import NamedTuple
 
 import numpy as np
-from numpy.typing import NDArray
 
 from splitbrain.harness.faults.operations import CHECK_OFFSETS, list_nemesis_operations
 from splitbrain.harness.faults.timeline import list_injected_faults
-from splitbrain.harness.history import FAIL, INFO, OK, History
-from splitbrain.harness.report.formatting import (
-    describe_fault_effect,
-    explain_unsuccessful_outcome,
-    format_duration,
-    format_operation,
-)
-from splitbrain.harness.store import FaultChartStyleRecord, TestRecord
+from splitbrain.harness.history import History
+from splitbrain.harness.report.formatting import describe_fault_effect
+from splitbrain.harness.store import FaultChartStyleRecord
 
-Floats = NDArray[np.float64]
-
-FAULT_ROWS_MAX = 10
-ROWS_MAX = 120
-"""With more clients than this, the timeline has one row per node."""
-BINS_MAX = 240
-BIN_OPERATIONS_MIN = 20
-"""The minimum average number of operations per bin. Rates over fewer operations are noise."""
-_QUANTILE_METHOD: Final = "higher"
-"""The checkers' method, so that the tables agree with their verdicts."""
 OBSERVERS_MAX = 12
 """In a cluster larger than this, each node gets one membership row, with the worst status that was
 observed."""
-STATUSES = ("alive", "suspect", "failed", "left", "unknown")
 UNLISTED = "not listed"
-_WORST = ("alive", "left", "suspect", "failed")
+_WORST = ("alive", "left", UNLISTED, "suspect", "failed")
 
 
-@dataclass(frozen=True, slots=True)
-class OperationColumns:
-    """The data for the report's charts of client operations.
+class Category(NamedTuple):
+    """The name and colour of a state, which are the same in all charts and legends."""
 
-    Each array has one entry per operation, in order of invocation.
-    """
+    name: str
+    colour: str
+    """A CSS colour. Those of the theme are variables of base.css."""
 
-    start: Floats
-    end: Floats
-    """Each completion time. An operation without a completion ends with the run."""
-    outcome: NDArray[np.uint8]
-    f: NDArray[np.uint8]
-    process: NDArray[np.int32]
-    row: NDArray[np.uint16]
-    fs: list[str]
-    rows: list[str]
-    """Each row's node, or "" if the history names none. The rows of one node are adjacent."""
-    text: list[str]
-    hints: dict[int, str]
-    """The outcome and error of each operation that is not ok, by index."""
+
+OUTCOMES = {
+    "ok": Category("succeeded", "var(--ok)"),
+    "fail": Category("rejected", "var(--fail)"),
+    "info": Category("unknown outcome", "var(--info)"),
+}
+STATUSES = {
+    "failed": Category("seen as failed (unreachable)", "var(--failed)"),
+    "suspect": Category("suspected", "var(--suspect)"),
+    "left": Category("seen as having left", "var(--left)"),
+    UNLISTED: Category("missing from the list of members", "var(--unlisted)"),
+    "alive": Category("seen as alive", "var(--alive)"),
+}
+OTHER_STATUS = Category("another status", "var(--other)")
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,33 +57,6 @@ class FaultInterval:
     start: float
     end: float
     text: str
-
-
-@dataclass(frozen=True, slots=True)
-class RateAndLatencySeries:
-    """The completion rates and latency quantiles of a run, for each time bin. `edges` has the bins'
-    boundaries.
-
-    Rates are per second. Quantiles are in seconds, cover only `ok` operations, and are NaN for an empty bin.
-    """
-
-    edges: Floats
-    ok: Floats
-    fail: Floats
-    info: Floats
-    quantiles: dict[str, Floats]
-
-
-@dataclass(frozen=True, slots=True)
-class LatencyTableRow:
-    """One row of the report's latency table: the counts and latencies of one type of operation."""
-
-    f: str
-    ok: int
-    fail: int
-    info: int
-    quantiles: list[str]
-    """The formatted p50, p95, p99 and maximum latency of the `ok` operations."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,62 +73,6 @@ class ObservedStatusInterval:
 def get_duration_seconds(history: History) -> float:
     """Return the time of the history's last event, in seconds."""
     return float(history.time[-1]) / 1e9 if len(history) else 0.0
-
-
-def build_operation_columns(
-    history: History, test: TestRecord | None, nodes: Sequence[str]
-) -> OperationColumns:
-    columns = history.operations
-    start = history.time[columns.invoke] / 1e9
-    completed = columns.complete >= 0
-    end = np.where(completed, history.time[columns.complete] / 1e9, get_duration_seconds(history))
-    row, rows = _assign_timeline_rows(history, test, nodes)
-    text: list[str] = []
-    hints: dict[int, str] = {}
-    for place, ((invoke, complete), outcome) in enumerate(
-        zip(history.pairs(), columns.outcome.tolist(), strict=True)
-    ):
-        key = "" if invoke.key is None else f" · key {str(invoke.key)[:40]}"
-        text.append(format_operation(invoke, complete, outcome) + key)
-        if outcome != OK:
-            hints[place] = explain_unsuccessful_outcome(
-                outcome, complete.error if complete is not None else None
-            )[:200]
-    return OperationColumns(
-        start=start,
-        end=end,
-        outcome=columns.outcome.astype(np.uint8),
-        f=np.minimum(columns.f, 255).astype(np.uint8),
-        process=columns.process.astype(np.int32),
-        row=row,
-        fs=history.fs,
-        rows=rows,
-        text=text,
-        hints=hints,
-    )
-
-
-def _assign_timeline_rows(
-    history: History, test: TestRecord | None, nodes: Sequence[str]
-) -> tuple[NDArray[np.uint16], list[str]]:
-    """Assign the operations to rows of the timeline chart. Return each operation's row, and each row's node
-    name.
-
-    There is one row per client thread. If that would exceed ROWS_MAX, there is one row per node.
-    """
-    columns = history.operations
-    order = {node: place for place, node in enumerate(nodes)}
-    place = np.array([order.get(history.ops[i].node or "", len(order)) for i in columns.invoke.tolist()], int)
-    threads = columns.process % test.concurrency if test is not None else columns.process
-    combined = place * (int(threads.max(initial=0)) + 1) + threads
-    found, row = np.unique(combined, return_inverse=True)
-    if len(found) > ROWS_MAX:
-        found, row = np.unique(place, return_inverse=True)
-        places = found
-    else:
-        places = found // (int(threads.max(initial=0)) + 1)
-    names = [*nodes, ""]
-    return row.astype(np.uint16), [names[i] for i in places.tolist()]
 
 
 def extract_fault_intervals(
@@ -212,22 +113,6 @@ def extract_fault_intervals(
     return sorted(found, key=lambda fault: fault.start)
 
 
-def assign_fault_rows(faults: Sequence[FaultInterval]) -> list[list[FaultInterval]]:
-    """Divide the faults, which are sorted by start, into the rows of a chart.
-
-    Each kind has a row, and further ones for faults that overlap, up to `FAULT_ROWS_MAX`.
-    """
-    by_mark: dict[int, list[list[FaultInterval]]] = {}
-    for fault in faults:
-        rows = by_mark.setdefault(fault.mark, [])
-        free = next((row for row in rows if row[-1].end <= fault.start), None)
-        if free is None and len(rows) < FAULT_ROWS_MAX:
-            rows.append([fault])
-        else:
-            (free or rows[-1]).append(fault)
-    return [row for mark in sorted(by_mark) for row in by_mark[mark]]
-
-
 Offsets = Mapping[str, tuple[list[float], list[float]]]
 """For each node, the times at which its wall clock was read, and its offsets in seconds (NaN if unknown)."""
 
@@ -242,60 +127,6 @@ def extract_clock_offsets(history: History) -> Offsets:
                 times.append(completed.time / 1e9)
                 values.append(float(read.get(node, np.nan)))
     return found
-
-
-def compute_rates(history: History) -> RateAndLatencySeries:
-    columns = history.operations
-    total = max(get_duration_seconds(history), 1e-6)
-    width = round_up_bin_width(total / min(max(len(columns) / BIN_OPERATIONS_MIN, 10), BINS_MAX))
-    count = max(1, round(total / width))
-    edges = np.append(np.arange(count, dtype=np.float64) * width, total)  # the last bin takes the remainder
-    done = columns.complete >= 0
-    bins = np.minimum(history.time[columns.complete[done]] / 1e9 / width, count - 1).astype(np.int64)
-    outcome = columns.outcome[done]
-    latency = (history.time[columns.complete[done]] - history.time[columns.invoke[done]]) / 1e9
-
-    def compute_outcome_rate(which: int) -> Floats:
-        return np.bincount(bins[outcome == which], minlength=count) / np.diff(edges)
-
-    quantiles = {name: np.full(count, np.nan) for name in ("p50", "p95", "p99", "max")}
-    ok = np.flatnonzero(outcome == OK)
-    ok = ok[np.argsort(bins[ok], kind="stable")]
-    bounds = np.searchsorted(bins[ok], np.arange(count + 1))
-    for i in np.flatnonzero(np.diff(bounds)).tolist():
-        values = np.quantile(
-            latency[ok[bounds[i] : bounds[i + 1]]], [0.5, 0.95, 0.99, 1.0], method=_QUANTILE_METHOD
-        )
-        for series, value in zip(quantiles.values(), values.tolist(), strict=True):
-            series[i] = value
-    return RateAndLatencySeries(
-        edges, compute_outcome_rate(OK), compute_outcome_rate(FAIL), compute_outcome_rate(INFO), quantiles
-    )
-
-
-def build_latency_table(history: History) -> list[LatencyTableRow]:
-    """Return a row of counts and latency quantiles for each type of operation, such as "read".
-
-    If there are several types, a last row covers all of them.
-    """
-    columns = history.operations
-    latency = (history.time[columns.complete] - history.time[columns.invoke]) / 1e9
-    groups = [(f, columns.f == code) for code, f in enumerate(history.fs) if (columns.f == code).any()]
-    if len(groups) > 1:
-        groups.append(("all", np.ones(len(columns), np.bool_)))
-    table = []
-    for f, chosen in groups:
-        outcome = columns.outcome[chosen]
-        ok = latency[chosen][outcome == OK]
-        quantiles = (
-            np.quantile(ok, [0.5, 0.95, 0.99, 1.0], method=_QUANTILE_METHOD).tolist() if len(ok) else []
-        )
-        succeeded, failed = (int((outcome == which).sum()) for which in (OK, FAIL))
-        unknown = len(outcome) - succeeded - failed
-        table.append(
-            LatencyTableRow(f, succeeded, failed, unknown, [format_duration(value) for value in quantiles])
-        )
-    return table
 
 
 def condense_views(
@@ -402,12 +233,3 @@ def _merge_intervals_by_worst_status(bands: list[ObservedStatusInterval]) -> lis
                     merged.append(ObservedStatusInterval("any node", target, worst, since, moment))
                 worst, since = now, moment
     return merged
-
-
-def round_up_bin_width(least: float) -> float:
-    """Return the smallest width of a chart's time bins that is at least `least`, and a round number.
-
-    A round number is 1, 2 or 5 times a power of ten.
-    """
-    power = 10.0 ** np.floor(np.log10(least))
-    return float(next(step * power for step in (1, 2, 5, 10) if step * power >= least * 0.999999))

@@ -12,17 +12,15 @@ import pytest
 
 from splitbrain.checkers.availability import Availability
 from splitbrain.checkers.linearizability.linearizable import Linearizable
-from splitbrain.checkers.performance import Performance
 from splitbrain.checkers.replicas import Replicas
 from splitbrain.checkers.set_full import SetFull
 from splitbrain.harness import report
 from splitbrain.harness.history import History
 from splitbrain.harness.registry import create_system
-from splitbrain.harness.report import run_files, series
+from splitbrain.harness.report import run_files
 from splitbrain.harness.report.account import build_account
 from splitbrain.harness.report.divergence import relabel_reads_of_diverged_replicas
 from splitbrain.harness.report.explanation import Explanation, build_explanations, list_findings
-from splitbrain.harness.report.formatting import format_duration
 from splitbrain.harness.report.logs import Log
 from splitbrain.harness.verdict import Evidence, Verdict
 from tests.harness.report.stories import Story
@@ -125,15 +123,6 @@ def test_a_read_is_stale_only_if_its_node_caught_up(story: Story, odd: str, labe
     verdict = relabel_reads_of_diverged_replicas(run.history, run.results).verdicts[0]
     assert label in verdict.summary
     assert verdict.evidence[0].summary.startswith(label)
-
-
-def test_the_latency_table_has_the_quantiles_of_the_verdict(story: Story) -> None:
-    for process, seconds in enumerate([0.01, 0.02, 0.1, 4.0]):
-        story.run.add(1, "invoke", process, "read", node="n1")
-        story.run.add(1 + seconds, "ok", process, "read", node="n1")
-    history = History(story.run.ops())
-    judged = Performance().check(history).details["latency ms"].values()
-    assert series.build_latency_table(history)[0].quantiles == [format_duration(ms / 1000) for ms in judged]
 
 
 @pytest.mark.parametrize("has_fault", [False, True])

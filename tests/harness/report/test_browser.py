@@ -232,7 +232,7 @@ def test_the_charts_follow_dark_and_light(chromium: Any, small: Path) -> None:
 def test_every_chart_is_drawn(chromium: Any, small: Path) -> None:
     screenshot.open_page(chromium, small)
     names = chromium.execute_script("return [...report.plots.keys()]")
-    assert names == ["faults", "latency", "quantiles", "rate", "timeline", "membership"]
+    assert names == ["faults", "timeline", "latency", "quantiles", "rate", "membership"]
     heights = chromium.execute_script(
         "return [...document.querySelectorAll('[data-chart]')].map((one) => one.clientHeight)"
     )
@@ -331,19 +331,6 @@ def test_the_wheel_scrolls_the_page_and_with_ctrl_it_zooms(chromium: Any, small:
     assert wheel(ctrl)[0] < whole
 
 
-def test_a_function_can_be_hidden(chromium: Any, small: Path) -> None:
-    screenshot.open_page(chromium, small)
-    (before,) = bars(chromium, "latency-ok")
-    assert any(what.startswith("read") for what in before["what"])
-    for box in chromium.find_elements("css selector", "#functions label"):
-        if not box.text.endswith("write"):
-            box.click()
-    settled(chromium)
-    (after,) = bars(chromium, "latency-ok")
-    assert after["what"]
-    assert all(what.startswith("write") for what in after["what"])
-
-
 def test_logs_are_filtered_and_lead_to_their_moment(chromium: Any, small: Path) -> None:
     screenshot.open_page(chromium, small)
     log = chromium.find_element("css selector", "details.log")
@@ -357,7 +344,7 @@ def test_logs_are_filtered_and_lead_to_their_moment(chromium: Any, small: Path) 
     shown = chromium.execute_script(lines)
     assert shown
     assert all("starting election" in line for line in shown)
-    assert "lines match" in chromium.find_element("css selector", "#matches").text
+    assert chromium.find_element("css selector", "#matches").text.endswith(" of 1,200 lines")
     mark = chromium.find_element("css selector", ".lines button")
     at = float(mark.text.split()[0])
     mark.click()
@@ -381,7 +368,7 @@ def test_all_logs_share_a_timeline_that_opens_at_the_first_wrong_event(chromium:
     )
     chromium.find_element("css selector", "#merged .more:last-child").click()
     assert len(chromium.execute_script(rows)) > len(shown)
-    chromium.find_element("css selector", "#merged input").click()
+    chromium.execute_script("view.change({node: ['n2', 'n3', 'n4', 'n5']})")
     chromium.find_element("css selector", "#text").send_keys("election")
     shown = chromium.execute_script(rows)
     lines = [row for row in shown if len(row) == 3]

@@ -30,7 +30,7 @@ def test_bokeh_knows_every_model_and_each_of_its_attributes(
     monkeypatch.setattr(charts, "build_bokeh_document", listened)
     report.write(synthetic(500, nodes=nodes).write(tmp_path))
     read = Document.from_json(cast(Any, written[0]))
-    names = ["faults", "latency", "quantiles", "rate", "timeline", "membership"]
+    names = ["faults", "timeline", "latency", "quantiles", "rate", "membership"]
     assert [root.name for root in read.roots] == names
 
 

@@ -94,7 +94,7 @@ def test_what_the_run_says_is_text_and_never_markup(synthetic: Synthetic, tmp_pa
     page = written(run, tmp_path)
     assert "<img" not in page
     assert "alert(1)</script>" not in page
-    assert page.count("<script") == page.count("</script") == 7  # one loads the private logs
+    assert page.count("<script") == page.count("</script") == 9  # one loads the private logs
 
 
 def test_a_run_killed_half_way_says_so_and_shows_what_there_is(synthetic: Synthetic, tmp_path: Path) -> None:

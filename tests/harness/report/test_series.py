@@ -7,7 +7,8 @@ from typing import Any
 import numpy as np
 
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.report import series
+from splitbrain.harness.report import charts, operation_list, series
+from splitbrain.harness.report.fault_table import FaultRow
 from splitbrain.harness.store import FaultChartStyleRecord
 
 S = 1_000_000_000
@@ -72,10 +73,10 @@ def test_a_second_fault_before_the_stop_begins_a_stretch_of_its_own() -> None:
 
 def test_overlapping_faults_of_one_kind_get_rows_of_their_own() -> None:
     long, other, brief, later = (
-        series.FaultInterval(mark, start, end, "")
-        for mark, start, end in ((0, 2, 12), (1, 3, 4), (0, 5, 7), (0, 12, 13))
+        FaultRow(start, end, kind, "", "")
+        for kind, start, end in (("kill", 2, 12), ("pause", 3, 4), ("kill", 5, 7), ("kill", 12, 13))
     )
-    assert series.assign_fault_rows([long, other, brief, later]) == [[long, later], [brief], [other]]
+    assert charts.assign_fault_rows([long, other, brief, later]) == [[long, later], [brief], [other]]
 
 
 def test_a_fault_that_nobody_ended_lasts_to_the_end() -> None:
@@ -150,26 +151,22 @@ def test_a_clock_is_drawn_from_when_it_was_first_read_and_has_a_gap_where_it_was
     assert drawn["n2"] == ([2.5], [-1.0])
 
 
-def test_rates_count_every_completion_once() -> None:
-    rows: list[tuple[float, str, int | str, str, Any, str | None]] = []
-    for number in range(1_000):
-        at = number / 100
-        ended = "fail" if number % 10 == 0 else "ok"
-        rows += [(at, "invoke", 0, "read", None, "n1"), (at + 0.001, ended, 0, "read", 1, "n1")]
-    rates = series.compute_rates(history(*rows))
-    assert round(float((rates.ok * np.diff(rates.edges)).sum())) == 900
-    assert round(float((rates.fail * np.diff(rates.edges)).sum())) == 100
-    assert np.nanmax(np.abs(rates.quantiles["p99"] - 0.001)) < 1e-6
-
-
 def test_rows_of_one_node_stand_together() -> None:
     rows: list[tuple[float, str, int | str, str, Any, str | None]] = [
         (0.0, "invoke", process, "read", None, f"n{process % 3 + 1}") for process in range(6)
     ]
-    drawn = series.build_operation_columns(history(*rows), None, NODES)
-    assert drawn.rows == ["n1", "n1", "n2", "n2", "n3", "n3"]
-    assert drawn.row.tolist() == [0, 2, 4, 1, 3, 5]
-    assert drawn.hints[0] == "no completion was recorded"
+    row, nodes = operation_list.assign_rows(history(*rows), 0, NODES)
+    assert nodes == ["n1", "n1", "n2", "n2", "n3", "n3"]
+    assert row == [0, 2, 4, 1, 3, 5]
+    assert operation_list.encode_operations(history(*rows), row)["details"][0] == "no completion was recorded"
+
+
+def test_overlapping_operations_of_one_thread_get_rows_of_their_own() -> None:
+    recorded = history(
+        (0, "invoke", 0, "read", None, "n1"), (1, "invoke", 2, "read", None, "n1"),
+        (2, "ok", 0, "read", 1, "n1"), (3, "invoke", 4, "read", None, "n1"),
+    )  # fmt: skip
+    assert operation_list.assign_rows(recorded, 2, NODES) == ([0, 1, 0], ["n1", "n1"])
 
 
 def test_a_fault_that_never_fired_is_labelled_so() -> None:
