@@ -157,7 +157,8 @@ def _build_span(fault: Fault, nodes: Sequence[str], narrator: FaultNarrator, lea
         leads = leaders.list_at_fault(requested, begin, [record.killed_leader])
     else:  # the victim of a sudden fault may have been deposed while it was looked up
         is_sudden = not (kind.is_graceful or kind.operator_action or delay)
-        leads = leaders.list_at_fault((begin if is_sudden else requested) + delay, begin + delay, hit)
+        since = begin if is_sudden else requested - 0.001  # the time of a firing is rounded
+        leads = leaders.list_at_fault(since + delay, begin + delay, hit)
     concerned = sorted((one.node for one in leads), key=lambda node: (node != fault.victim, node not in hit))
     return FaultSpan(
         requested=requested + delay,

@@ -35,7 +35,7 @@ _FIRST_POLL_NS = 100_000_000
 """A node that is named so soon after the start of a fault has led before it."""
 _POLL_SLACK_SECONDS = 1.0
 """How far a poll may lie outside the period of the leader that it names, and how long a lone one holds."""
-_ROUNDING_SECONDS = 0.001
+_ROUNDING_SECONDS = 1e-6
 
 
 class LeaderPeriod(NamedTuple):
