@@ -61,7 +61,7 @@ from splitbrain.harness.run.disk_limits import report_disk_limits
 from splitbrain.harness.run.driver import StoppedAtViolation
 from splitbrain.harness.run.early_starts import EarlyStarts
 from splitbrain.harness.run.exit_watch import ExitWatch
-from splitbrain.harness.run.exits import CrashTracker
+from splitbrain.harness.run.exits import CrashTracker, will_restart
 from splitbrain.harness.run.final_phase import HasLongFinalPhase
 from splitbrain.harness.run.harm_watch import HarmWatch
 from splitbrain.harness.run.last_wait import may_finish_wait
@@ -581,6 +581,8 @@ class _TestRunner:
         """Report a certain failure, and end the faults. Return False if the caller has not asked for that."""
         if self.on_failure is None or self.phases is None:
             return False
+        if not self.phases.driver.has_failed:  # so the shortened run cannot pass, whatever its checkers find
+            self.problems.add("doubt", f"The faults were ended early: {reason}", code="ended-early")
         self.on_failure(reason)
         self.phases.end_at_failure()
         return True
@@ -606,7 +608,8 @@ class _TestRunner:
         if not exit_.expected:  # the crash gets its name now
             self.collector.update(cluster)
         self.exits.record_exit(cluster, exit_, 0.0 if self.phase == "setup" else recorder.now() / 1e9)
-        if not (exit_.expected or exit_.lost or is_running_or_restarting(cluster, exit_.node)):
+        may_return = is_running_or_restarting(cluster, exit_.node) or will_restart(cluster, exit_.node)
+        if not (exit_.expected or exit_.lost or may_return):
             self._end_at_failure(f"{exit_.node} has crashed.")
         is_final = self.test.resumption and not (
             exit_.expected

@@ -57,7 +57,8 @@ class RunJob(Job[Path]):
             supervisor.create_load_monitor = CpuLoadMonitor
         # An open failure is no failure of the test, and a run must go on to find the others.
         supervisor.ends_at_failure = main_job.is_main_job(self.options) and not gate.kept
-        if supervisor.ends_at_failure:  # two values at one version need no long wait to be certain
+        if supervisor.ends_at_failure and not test.is_simulated:
+            # Two values at one version need no long wait to be certain.
             test = replace(test, known_symptoms=frozenset({DIVERGED}))
 
         def review(history: History, results: Results) -> bool:

@@ -3,7 +3,7 @@
 Rules
 -----
 1. Only the built-in tests of built-in systems overlap. A user's test may prepare something before its run,
-   and a user's program may need a port or a file for itself.
+   and a user's adapter or system file may need a port or a file of the machine for itself.
 2. The workers' lines are shown as they come, whichever test pytest has reached.
 3. No worker outlives the session. If the session ends early, the runs are stopped as by Ctrl-C.
 4. A worker that stalls makes its run `unknown`.

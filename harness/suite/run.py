@@ -134,7 +134,12 @@ class PromiseTestRun:
             capture.suspend_global_capture(in_=True)
             # A worker hides the secrets in its own output, and this process must hide them in pytest's.
             note_secrets(list_option_secrets(self._test.options) if self._overlap else ())
-            finished = self._overlap and self._overlap.follow(self._record.name, sys.stdout)
+            try:
+                finished = self._overlap and self._overlap.follow(self._record.name, sys.stdout)
+            except (store.StoreError, KeyboardInterrupt):  # earlier passes have left the index to this run
+                if (root := Path(read_options(self._config.option).store)).is_dir():
+                    index.update_or_print_error(root, sys.stdout)
+                raise
             if self._overlap is not None and finished is None:
                 sys.stdout.write(f"{self._record.name} had no result in its worker. Repeating it.\n")
             directory, results = finished or self._run_in_store(self._record, self._test, gate)

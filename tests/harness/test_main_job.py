@@ -61,7 +61,8 @@ def test_a_certain_violation_is_printed_and_its_run_goes_on_to_the_final_reads(t
     run = Run(record, assembly.build_test(record), registry.create_world("memory"))
     supervisor = execution.supervisors.TerminalSupervisor(terminal, ends_at_failure=True)
     _, results = execution.run_in_store(run, execution.Destination(tmp_path), supervisor)
-    assert results.outcome == outcome and not results.problems
+    assert results.outcome == outcome
+    assert [one.code for one in results.problems] == ["ended-early"] * (outcome == "invalid")
     assert terminal.getvalue().count("set-none has failed: Missing") == (outcome == "invalid")
     assert " final " in terminal.getvalue()
     lost = next(one for one in results.verdicts if one.checker == "set-full").details["lost"]

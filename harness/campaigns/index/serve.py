@@ -68,7 +68,7 @@ class PageCache:
 
 
 class _Handler(SimpleHTTPRequestHandler):
-    """The request handler. It serves pages and logs, and renders reports that have not been written yet."""
+    """The request handler. It serves pages, logs and issues, and renders reports that are still missing."""
 
     protocol_version = "HTTP/1.1"
 
@@ -116,7 +116,7 @@ class _Handler(SimpleHTTPRequestHandler):
         super().end_headers()
 
     def _send_not_found(self) -> None:
-        self.send_error(HTTPStatus.NOT_FOUND, "Only the store's pages and logs are served")
+        self.send_error(HTTPStatus.NOT_FOUND, "Only the store's pages, logs and issues are served")
 
     def _resolve_requested_file(self) -> Path | None:
         """Return the path of the page or log that the request asks for. The file may not exist.
