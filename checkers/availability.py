@@ -26,7 +26,7 @@ from typing import Any
 import numpy as np
 
 from splitbrain.checkers.deadlines import allow_for_backoff
-from splitbrain.checkers.service_account import SUCCESS, Attempts, get_service_account
+from splitbrain.checkers.service_account import ERROR, SUCCESS, Attempts, get_service_account
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.faults.operations import is_fault_operation
 from splitbrain.harness.faults.timeline import find_last_heal_time_ns
@@ -96,9 +96,10 @@ class Availability:
             return self._build_unknown_verdict(
                 "No client talked to any node: there is nothing to judge.", details
             )
-        since, again = "the last heal", " again"
+        since, start = "the last heal", "the end of the last heal"
+        again = " again" if (attempts.result == ERROR).any() else ""
         if not any(is_fault_operation(begun.f) for begun, _ in history.nemesis):
-            since, again = "the start", ""
+            since, start, again = "the start", "the start", ""
             details["note"] = "there was no fault; the time counts from the start of the run"
         origin = f" ({self.recovery:g} s is {self.origin})" * bool(self.origin)
         recovered: dict[str, float] = {}
@@ -143,13 +144,15 @@ class Availability:
                 "that the node was out of service at the end of that time.",
                 details,
             )
+        slowest = max(recovered, key=recovered.__getitem__)
         return Verdict(
             checker=self.name,
             valid="valid",
             outcome="liveness",
             summary=(
-                f"Every node served{again} {max(recovered.values()):.1f} s after {since} or sooner "
+                f"Every node served{again} {recovered[slowest]:.1f} s after {start} or sooner "
                 f"(bound {self.recovery:g} s{', ' * bool(self.origin)}{self.origin})."
+                f"{_describe_late_request(attempts, slowest, heal, recovered[slowest])}"
             ),
             details=details,
         )
@@ -184,6 +187,14 @@ class Availability:
         return Verdict(
             checker=self.name, valid="unknown", outcome="liveness", summary=summary, details=details
         )
+
+
+def _describe_late_request(attempts: Attempts, node: str, heal_ns: int, seconds: float) -> str:
+    """Return a further sentence if most of a node's `seconds` to recover passed before it was asked."""
+    idle_ns = int(attempts.between(heal_ns).on_nodes([node]).began_ns[0]) - heal_ns
+    if idle_ns < max(_NEXT_ATTEMPT_NS, seconds * 1e9 / 2):
+        return ""
+    return f" {node} got no new request for the first {idle_ns / 1e9:.1f} s of that time."
 
 
 def _find_prompt_success_ns(attempts: Attempts, deadline_ns: int, response_seconds: float) -> int | None:

@@ -405,7 +405,8 @@ def _summarize(recoveries: Sequence[_Recovery]) -> str:
     if not recoveries:
         return "There was no recovery to judge."
     count = sum(one.status == "recovered" for one in recoveries)
-    return f"The system was seen to recover after {count:,} of {pluralize(len(recoveries), 'heal')}."
+    heals = pluralize(len(recoveries), "heal")
+    return f"After {count:,} of {heals}, the system was seen to serve requests as before."
 
 
 def _record_periods(history: History, recoveries: Sequence[_Recovery]) -> list[PeriodRecord]:

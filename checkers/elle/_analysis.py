@@ -62,6 +62,8 @@ class Analysis:
     nothing: str = ""
     """The reason why the history has nothing to check, or ""."""
     details: dict[str, Any] = field(default_factory=dict)
+    first_conflict: cases.AnomalyCase | None = None
+    """The earliest pair of incompatible reads. Those in `cases` have the longest read, which may be late."""
 
     @property
     def forbidden_anomalies_found(self) -> list[str]:
@@ -79,15 +81,18 @@ class Analysis:
         shown.sort(key=lambda case: len(case.summary))  # the simplest first
         one_of_each = list({case.type: case for case in reversed(shown)}.values())[::-1]
         rest = [case for case in shown if case not in one_of_each]
+        examples = (one_of_each + rest)[: max(EVIDENCE_MAX, len(one_of_each))]
+        first = self.first_conflict
+        if first and first.type in self.forbidden and all(one.summary != first.summary for one in examples):
+            # It comes last, because the order of the evidence decides between equally serious failures.
+            examples = [*examples[: max(EVIDENCE_MAX - 1, len(one_of_each))], first]
         ruled_out, also = consistency.find_ruled_out_models(self.cases)
         undecided = [*self.doubts, *(f"the search for {name} was cut short" for name in self.unsure)]
         return Verdict(
             checker=checker,
             valid=self.valid,
             summary=self._build_summary(ruled_out),
-            evidence=[
-                case.to_evidence() for case in (one_of_each + rest)[: max(EVIDENCE_MAX, len(one_of_each))]
-            ],
+            evidence=[case.to_evidence() for case in examples],
             doubts=[Evidence(kind="gave-up", summary=f"Not decided: {reason}.") for reason in undecided],
             details={
                 "workload": self.workload,
@@ -166,6 +171,7 @@ def analyse_transactions(
     """
     from splitbrain.checkers.elle import cases
     from splitbrain.checkers.elle._findings import NAMES
+    from splitbrain.checkers.elle.lists import ListAppendHistory
 
     forbidden = consistency.find_forbidden_anomalies(options.models, options.anomalies)
     validate_workload(transactions, workload)
@@ -207,12 +213,16 @@ def analyse_transactions(
         found |= together.anomalies
         forbidden |= together.anomalies.keys()
         doubts += [together.doubt] if together.doubt else []
+    conflict = None
+    if "incompatible-order" in found and isinstance(history, ListAppendHistory):
+        conflict = history.find_first_incompatible_reads()
     return Analysis(
         workload=workload,
         options=options,
         transactions=transactions,
         forbidden=frozenset(forbidden),
         cases=found,
+        first_conflict=cases.build_incompatible_reads_case(transactions, *conflict) if conflict else None,
         counts=counts,
         unsure=tuple(sorted(unsure)),
         doubts=tuple(dict.fromkeys(doubts)),

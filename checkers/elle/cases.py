@@ -134,6 +134,11 @@ def build_non_cycle_cases(
     return cases
 
 
+def build_incompatible_reads_case(columns: Transactions, read: int, other_read: int) -> AnomalyCase:
+    name = NAMES[_findings.INCOMPATIBLE]
+    return _build_incompatible_order_case(_NonCycleAnomaly(columns, name, read, other_read))
+
+
 class _NonCycleAnomaly:
     """One occurrence of an anomaly that needs no cycle, such as an aborted read, with methods that describe
     it.

@@ -105,6 +105,21 @@ class ListAppendHistory:
         kinds = (_findings.INCOMPATIBLE, _findings.DUPLICATE, _findings.GARBAGE)
         return " and ".join(_findings.NAMES[kind] for kind in kinds if self.findings.counts[kind])
 
+    def find_first_incompatible_reads(self) -> tuple[int, int] | None:
+        """Return the two reads that first showed different orders of a list, or None."""
+        lists = self.lists
+        reads = np.flatnonzero((self.view > 0) & np.isin(lists.key, lists.key[self.prefix == -1]))
+        ends = self.transactions.complete[lists.of[reads]]
+        longest: dict[int, int] = {}
+        for read in reads[np.argsort(ends, kind="stable")]:
+            other = longest.setdefault(key := int(lists.key[read]), int(read))
+            length = min(self.view[read], self.view[other])
+            if not np.array_equal(*(lists.elements[lists.low[one] :][:length] for one in (read, other))):
+                return other, int(read)
+            if self.view[read] > length:
+                longest[key] = int(read)
+        return None
+
     def narrow_to_cycle_candidates(self, level: int) -> tuple[ListAppendHistory, int] | None:
         """Return the history to search for dependency cycles, and the level of graph to start with.
 

@@ -121,7 +121,7 @@ def _check_pools(run: ObservedRun, pools: Sequence[GossipPool], *, is_required: 
         remedy = f"Add a fault that kills or cuts off one server for {math.ceil(pool.detect + 1)} s"
         return Finding("missing", kind, f"{untested}: no running member lost a peer there. {remedy}.")
     if _is_long_enough(observed, pool):
-        lasted = f"A node was unreachable for {_measure_longest_seconds(observed):.1f} s"
+        lasted = f"One node could not reach another for {_measure_longest_seconds(observed):.1f} s"
         return Finding("tested", kind, f"{lasted}, long enough to test detection{where}.")
     if detectors == {observer for _, observer, _ in outages}:
         return Finding("tested", kind, f"Each node that lost a peer{where} detected a failure in time.")

@@ -165,7 +165,10 @@ def _describe_pass(pools: Sequence[PoolFindings], history: History) -> str:
                 figures.append(f"{max(measured):.{1 if limit >= 1 else 3}f} s{where} {format_limit(limit)}")
     sentences = [f"Unreachable agents were marked failed within {' and '.join(detected)}"] if detected else []
     if agreed:
-        sentences.append(f"The slowest agreement of the views after a heal took {' and '.join(agreed)}")
+        sentences.append(
+            f"The slowest agreement of the views after a heal took at most {' and '.join(agreed)}, "
+            "including the wait for the next sample"
+        )
     else:
         sentences.append("All views agreed after the last heal")
     if unmeasured:

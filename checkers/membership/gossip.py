@@ -147,7 +147,7 @@ class Gossip:
                     if status in SEEN_ALIVE or target in reported:
                         continue
                     reported.add(target)
-                    who = f"They and {len(component) - 2} more" if len(component) > 2 else "The two"
+                    who = f"{len(component)} agents, including both," if len(component) > 2 else "The two"
                     lasted = (sample.begin_ns - period.begin_ns) / 1e9
                     findings.add_violation(
                         "accuracy",

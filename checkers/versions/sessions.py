@@ -463,9 +463,7 @@ class _SessionCheck:
         else:
             sessions = int(self.session.max()) + 1
             held = ", ".join(f"{name} ({checked_counts[name]} operations)" for name in kept)
-            summary = (
-                f"In {sessions} sessions: {held}." if held else f"{sessions} sessions, nothing promised."
-            )
+            summary = f"In {sessions} sessions: {held or 'no session guarantee was required'}."
         besides = {
             name: self.broken[name] for name in GUARANTEES if name not in promised and self.broken.get(name)
         }

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterator, Sequence
+from itertools import combinations
 
 
 def format_nodes(nodes: Sequence[str]) -> str:
@@ -51,8 +52,7 @@ def describe_partition(nodes: Sequence[str], links: Sequence[tuple[str, str]]) -
         return ", ".join(
             f"{format_nodes(senders)} ↛ {format_nodes(unreached)}" for unreached, senders in receivers.items()
         )
-    reaches = (f"{one}–{format_nodes(_list_reachable_peers(one, all_nodes, cut))}" for one in all_nodes)
-    text = "still linked: " + ", ".join(reaches)
+    text = f"still linked: {', '.join(_name_working_links(all_nodes, cut))}"
     return text if len(text) <= 90 else f"{len(cut)} of {len(all_nodes) * (len(all_nodes) - 1)} links cut"
 
 
@@ -72,8 +72,12 @@ def _list_all_nodes(nodes: Sequence[str], links: Sequence[tuple[str, str]]) -> l
     return sorted({*nodes}.union(*links), key=lambda node: (len(node), node))
 
 
-def _list_reachable_peers(node: str, all_nodes: Iterable[str], cut: set[tuple[str, str]]) -> list[str]:
-    return [other for other in all_nodes if other != node and (node, other) not in cut]
+def _name_working_links(all_nodes: Sequence[str], cut: set[tuple[str, str]]) -> Iterator[str]:
+    for one, other in combinations(all_nodes, 2):
+        if (one, other) not in cut:
+            yield f"{one} {'→' if (other, one) in cut else '↔'} {other}"
+        elif (other, one) not in cut:
+            yield f"{other} → {one}"
 
 
 def _find_connected_components(all_nodes: list[str], cut: set[tuple[str, str]]) -> dict[str, str]:

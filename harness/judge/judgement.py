@@ -162,7 +162,7 @@ def _list_reasons(
             yield problem_to_outcome(problem), problem.message
         elif problem.excuse.rule in (restarts.MAY_GO_ON, THIRD_PARTY):
             yield "unknown", f"{problem.message.removesuffix('.')}. {problem.excuse.reason}"
-    for verdict in sorted(verdicts, key=_rank_violation):
+    for verdict in sorted(verdicts, key=lambda one: (_says_nothing(one), _rank_violation(one))):
         if verdict.excuse is None or verdict.valid == "allowed":
             yield verdict_to_outcome(verdict), f"{verdict.checker}: {verdict.summary}"
         elif verdict.excuse.kind == "doubt":
@@ -173,6 +173,12 @@ def _list_reasons(
     for problem in problems:
         if problem.excuse is not None and problem.excuse.kind == "doubt":
             yield "unknown", f"{problem.message.removesuffix('.')}. {problem.excuse.reason}"
+
+
+def _says_nothing(verdict: Verdict) -> bool:
+    """Return whether a checker passed that had no promise to check, so that another should explain a pass."""
+    is_plain_pass = verdict.valid == "valid" and verdict.excuse is None and not verdict.evidence
+    return is_plain_pass and verdict.details.get("promised") == []
 
 
 def _pick_most_severe(reasons: Sequence[tuple[Outcome, str]]) -> tuple[Outcome, str]:

@@ -9,7 +9,9 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
-from splitbrain.checkers.service_account import DECLINE, Service
+from msgspec import structs
+
+from splitbrain.checkers.service_account import DECLINE, Attempts, Service
 from splitbrain.checkers.service_record import PeriodRecord, read_periods, select_requests
 from splitbrain.harness.faults.kinds.narration import quote
 from splitbrain.harness.history import History
@@ -47,7 +49,8 @@ def describe_downtime(history: History, rows: Sequence[FaultRow]) -> str:
     lack = f"was served for {format_duration(service.outage)}"
     if service.first_success is not None and service.first_success >= service.outage:  # as in the table
         lack = f"succeeded for {format_duration(service.first_success)}"
-    counts = f"During the whole fault, {service.successes:,} of {service.attempts:,} of them succeeded."
+    period = f"In {span.counted_part} of the fault" if span.counted_part else "During the whole fault"
+    counts = f"{period}, {service.successes:,} of {service.attempts:,} of them succeeded."
     text = f"{onset} no {subject} {lack}. {counts}"
     return f"{text} {pluralize(len(found) - 1, 'other fault')} had an outage too." if found[1:] else text
 
@@ -101,6 +104,21 @@ def _find_healed_outage(period: PeriodRecord, baseline: PeriodRecord) -> tuple[s
     return next(((subject, seconds) for subject, seconds in found if seconds >= seconds_min), None)
 
 
+def _measure_first_wait(span: FaultSpan, requests: Attempts, service: Service) -> float:
+    """Return for how long requests waited for the fault's first answer, or 0 if that was not unusual.
+
+    `Service.outage` leaves out the requests that waited for a new leader, and were then answered.
+    """
+    if service.returned is None:
+        return 0.0
+    answered = span.begin + service.returned
+    waiting = requests.between(round(span.begin * 1e9), round(answered * 1e9))
+    if len(waiting) < outages.ATTEMPTS_MIN:
+        return 0.0
+    seconds = answered - int(waiting.began_ns[0]) / 1e9
+    return seconds if seconds > 2 * (service.latency or 0.0) else 0.0
+
+
 def _find_downtime(span: FaultSpan, sides: Sequence[Side], operations: Collection[str]) -> _Downtime | None:
     """Return an outage of the side that was served best: of all its requests, or else of a failing kind."""
     asked = [side for side in sides if side.service.attempts]
@@ -111,6 +129,8 @@ def _find_downtime(span: FaultSpan, sides: Sequence[Side], operations: Collectio
     via = f" via {outages.join_nodes(side.nodes)}" * (len(asked) > 1)
     if service.attempts - service.answers >= outages.ATTEMPTS_MIN or not service.answers:
         candidates.append(_Downtime(span, f"request{via}", service))
+    if wait := _measure_first_wait(span, side.requests, service):
+        candidates.append(_Downtime(span, f"request{via}", structs.replace(service, outage=wait)))
     for name, attempts in side.requests.group_by_operation().items() if service.answers else ():
         own = attempts.measure(round(span.begin * 1e9), round(span.stopped * 1e9))
         if name in operations and own.errors >= max(_OPERATION_ERRORS_MIN, own.answers):

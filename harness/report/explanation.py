@@ -98,7 +98,8 @@ def build_explanations(account: RunAccount, findings: Sequence[Finding]) -> list
     if all(one.title == FAILED_CHECK for one in findings):
         return [narrator.explain(one, one.title) for one in reversed(findings)]
     is_allowed = run.results is not None and run.results.outcome == "allowed"
-    titles = [ANOMALY if is_allowed and findings[0].title == WRONG_EVENT else findings[0].title]
+    is_excused = is_allowed and findings[0].title == WRONG_EVENT
+    titles = [(replace(findings[0], title=ANOMALY) if is_excused else findings[0]).heading]
     if len(findings) > 1:
         titles = [
             f"{rank} ({one.headline})" for rank, one in zip((*titles, "Most serious"), findings, strict=True)

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from functools import cached_property
 
 from splitbrain.harness.faults.kinds import FaultRecord
 from splitbrain.harness.faults.kinds.narration import Narration, quote
 from splitbrain.harness.faults.operations import AWAIT_MOMENT, FaultOperation, is_fault_start
-from splitbrain.harness.faults.timeline import Fault
+from splitbrain.harness.faults.timeline import Fault, list_injected_faults
 from splitbrain.harness.faults.wording import format_duration
 from splitbrain.harness.history import History, Op
 
@@ -31,6 +32,7 @@ class FaultNarrator:
     ) -> None:
         self._datacenters = datacenters if datacenters and len(datacenters) > 1 else {}
         self._nodes, self._failed_nodes = nodes, failed_nodes
+        self._history = history
         self._waits: dict[int, Op] = {}
         """The completion of the wait before each start, by the index of the start's invocation."""
         latest: dict[object, Op] = {}
@@ -47,11 +49,25 @@ class FaultNarrator:
             return f"{subject} was killed (SIGKILL) and restarted at once, to cause an election"
         seconds = max(0, fault.end_ns - fault.begin_ns) / 1e9 if fault.stop else None
         leader = None if len(self._nodes) == 1 else leader
+        killed = self._find_kills_during(fault) if fault.kind_definition.pauses else {}
         narration = Narration(
-            self._nodes, leader, seconds, _list_revived(fault), self._failed_nodes, self._datacenters
+            self._nodes, leader, seconds, _list_revived(fault), self._failed_nodes, self._datacenters, killed
         )
         trigger = self._describe_trigger(fault.record, fault.start)
         return trigger + fault.kind_definition.narrate(fault.record, narration)
+
+    @cached_property
+    def _kills(self) -> list[Fault]:
+        return [fault for fault in list_injected_faults(self._history) if fault.kind_definition.kills]
+
+    def _find_kills_during(self, fault: Fault) -> dict[str, float]:
+        """Map each node that was killed while `fault` lasted to the seconds until its first kill."""
+        return {
+            node: (kill.begin_ns - fault.begin_ns) / 1e9
+            for kill in reversed(self._kills)
+            if fault.begin_ns <= kill.begin_ns <= fault.end_ns
+            for node in kill.nodes
+        }
 
     def _describe_trigger(self, record: FaultRecord, start: FaultOperation) -> str:
         """Return the words that open the sentence of a fault which waited for an event, or ""."""

@@ -28,6 +28,8 @@ from splitbrain.harness.report.run_files import StoredRun
 
 _REQUESTS_MIN = 5
 """Fewer requests without a success say nothing about a node."""
+_SLOW_HEAL_SECONDS = 0.1
+"""The checkers count from a heal's end, and give tenths of a second."""
 
 
 class Side(NamedTuple):
@@ -86,9 +88,8 @@ class FaultService:
         if returns:
             first, last = format_seconds(min(returns.values())), format_seconds(at := max(returns.values()))
             when = f"at {last} (" if first == last else f"between {first} and {last} (up to "
-            since = "after the fault" + ", once another had begun" * (next_start < at)
             clauses.append(
-                f"{join_nodes([*returns])} served again {when}{format_duration(at - span.end)} {since})"
+                f"{join_nodes([*returns])} served again {when}{_describe_delay(span, at, next_start)})"
             )
         if missing := [node for node in stopped if node not in returns]:
             later = self._requests.between(end_ns).on_nodes(missing)
@@ -106,6 +107,19 @@ class FaultService:
         if kind.kills or kind.pauses:  # their clients may have sent nothing meanwhile
             stopped |= (span.hit_nodes & self._by_node.keys()) - served
         return sorted(stopped)
+
+
+def _describe_delay(span: FaultSpan, at: float, next_start: float) -> str:
+    """Say how long after the fault the time `at` is. If its end took long, say from when it counts."""
+    if 0 < span.replaced < at:
+        return f"{format_duration(at - span.replaced)} after the next partition had replaced this one"
+    since = "the fault"
+    if span.extension:
+        since = "the next partition was requested"
+    elif span.heal_seconds >= _SLOW_HEAL_SECONDS and span.end == span.stopped:
+        since = f"the start of the heal, which took {format_duration(span.heal_seconds)}"
+    other = "another" if since == "the fault" else "another fault"
+    return f"{format_duration(at - span.end)} after {since}" + f", once {other} had begun" * (next_start < at)
 
 
 def _divide_nodes(requests: Attempts, begin_ns: int, end_ns: int, since_ns: int) -> tuple[set[str], set[str]]:

@@ -12,8 +12,10 @@ from splitbrain.harness.faults.operations import list_fault_operations
 from splitbrain.harness.faults.timeline import Fault
 from splitbrain.harness.history import History
 from splitbrain.harness.report.fault_sentences import FaultNarrator, narrate_unfinished
-from splitbrain.harness.report.formatting import describe_fault_effect, format_seconds
+from splitbrain.harness.report.formatting import describe_fault_effect, format_duration, format_seconds
 from splitbrain.harness.report.leaders import LeaderPeriod, Leaders
+
+_EXTENSION_SECONDS_MIN = 0.5
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,6 +64,19 @@ class FaultSpan:
     have waited for a leader."""
     has_time_in_text: bool = False
     """Whether `text` says when the fault fired."""
+    heal_seconds: float = 0.0
+    """How long its stop took, from `stopped` on. The fault ended at an unknown time within that."""
+
+    @property
+    def extension(self) -> float:
+        """The seconds until the next partition was in place, for which this one may have lasted, or 0."""
+        seconds = self.replaced - self.end
+        return seconds if seconds > _EXTENSION_SECONDS_MIN else 0.0
+
+    @property
+    def counted_part(self) -> str:
+        """A phrase such as "the first 4.29 s" if the counts of requests leave out an `extension`, or ""."""
+        return f"the first {format_duration(self.stopped - self.begin)}" if self.extension else ""
 
     @property
     def hit_nodes(self) -> frozenset[str]:
@@ -135,7 +150,7 @@ def _has_missed(fault: Fault) -> bool:
 
 
 def _build_span(fault: Fault, nodes: Sequence[str], narrator: FaultNarrator, leaders: Leaders) -> FaultSpan:
-    kind, record, start = fault.kind_definition, fault.record, fault.start
+    kind, record, start, stop = fault.kind_definition, fault.record, fault.start, fault.stop
     links, hit = record.cut or record.links or (), record.hit_nodes
     ends = {node for link in links for node in link}
     begin, end_ns, delay = fault.begin_ns / 1e9, fault.end_ns, record.firing_seconds
@@ -159,13 +174,18 @@ def _build_span(fault: Fault, nodes: Sequence[str], narrator: FaultNarrator, lea
         is_sudden = not (kind.is_graceful or kind.operator_action or delay)
         since = begin if is_sudden else requested - 0.001  # the time of a firing is rounded
         leads = leaders.list_at_fault(since + delay, begin + delay, hit)
+        if kind.cuts and fault.leaders and not leads:
+            # A slow injection can depose the leader before it completes. The system then still names it.
+            named = ends.intersection([fault.leaders[0][1]])
+            leads = leaders.list_at_fault(requested, begin, named)
     concerned = sorted((one.node for one in leads), key=lambda node: (node != fault.victim, node not in hit))
     return FaultSpan(
         requested=requested + delay,
         begin=begin + delay,
         injected=begin,
-        replaced=fault.stop.effect_ns / 1e9 if kind.cuts and fault.stop and fault.stop.is_start else 0.0,
+        replaced=stop.effect_ns / 1e9 if kind.cuts and stop and stop.is_start else 0.0,
         end=end_ns / 1e9,
+        heal_seconds=(stop.effect_ns - fault.end_ns) / 1e9 if stop and stop.is_stop else 0.0,
         stopped=fault.end_ns / 1e9,
         nodes=frozenset(filter(None, (*hit, *ends, record.killed_leader))),
         victim=fault.victim,

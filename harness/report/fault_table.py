@@ -28,7 +28,6 @@ from splitbrain.harness.report.leaders import Leaders
 from splitbrain.harness.report.run_files import StoredRun
 
 _DEFAULT_COLOUR = "#8a8a8a"
-_EXTENSION_SECONDS_MIN = 0.5
 _LATE_SECONDS_MIN = 1.0
 
 
@@ -72,7 +71,8 @@ class FaultRow:
             else f"none sent via {side.name}"
             for side in self.sides
         ]
-        service = [f"operations that succeeded meanwhile: {', '.join(counts)}"] if counts else []
+        when = f"in {self.span.counted_part}" if self.span and self.span.counted_part else "meanwhile"
+        service = [f"operations that succeeded {when}: {', '.join(counts)}"] if counts else []
         notes = filter(None, [*(side.note for side in self.sides), self.recovery])
         return "; ".join([*self.leaders, *service, *notes])
 
@@ -92,8 +92,8 @@ def list_fault_rows(run: StoredRun, spans: Sequence[FaultSpan], leaders: Leaders
     rows, service = [], FaultService(run, spans)
     for span in spans:
         sentence = span.sentence
-        if (extension := span.replaced - span.end) > _EXTENSION_SECONDS_MIN:
-            sentence += f", and for another {format_duration(extension)} until the next partition"
+        if span.extension:
+            sentence += f", and for up to {format_duration(span.extension)} more until the next partition"
         end, colour = max(span.end, span.replaced), colours.get(span.kind, _DEFAULT_COLOUR)
         changes = describe_leaders_during(leaders, span)
         row = FaultRow(span.begin, end, span.kind, sentence, span.text, colour, changes, span=span)

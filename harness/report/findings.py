@@ -52,6 +52,7 @@ _CLIENT_ON_NODE = re.compile(r"(\bprocess \d+) on (?=(\w[\w.-]*\w|\w))")
 
 WRONG_EVENT, ANOMALY, FAILED_CHECK = "First wrong event", "First anomaly", "Failed check"
 OVERLAP = "Overlapping holds"
+_EXAMPLE_TITLES = {WRONG_EVENT: "Example of a wrong event", ANOMALY: "Example of an anomaly"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,6 +85,13 @@ class Finding:
     """For a lost write, the nodes whose response lacked it. `nodes` are those that had acknowledged it."""
     violation: ProblemRecord | None = None
     """The broken invariant, if the finding is about one."""
+    is_example: bool = False
+    """Whether the checker shows its simplest cases, so that the run may have an earlier one."""
+
+    @property
+    def heading(self) -> str:
+        """`title`, without a claim to be the first that the evidence does not support."""
+        return _EXAMPLE_TITLES.get(self.title, self.title) if self.is_example else self.title
 
     @property
     def is_exit(self) -> bool:
@@ -205,8 +213,10 @@ class _OperationIndex:
         outcome = ("", "ok", "fail", "info").index(ended.type if ended is not None else "info")
         key = "" if begun.key is None else f" on key {str(begun.key)[:40]}"
         text = format_operation(begun, ended, outcome)
+        if "{" not in text and len(text) <= 48:
+            return f"“{text}”{key}"
         # A structured value says little in a few words, and the evidence explains it.
-        return f"“{begun.f if '{' in text or len(text) > 48 else text}”{key}"
+        return f"a transaction{key}" if begun.f == "txn" else f"“{begun.f}”{key}"
 
 
 def is_about_final_check(evidence: Evidence) -> bool:
@@ -275,6 +285,7 @@ def _build_anomaly_findings(operations: _OperationIndex, anomaly: ClassifiedAnom
         client_node=event.node or "",
         title=ANOMALY if is_uncertain else WRONG_EVENT,
         event=event.index,
+        is_example="consistency models" in anomaly.verdict.details,
     )
     if anomaly.verdict.outcome == "liveness" and event.type != "ok":  # no single failed request is wrong
         finding = replace(finding, title=_UNSERVED, reason=evidence.summary)

@@ -78,8 +78,9 @@ def choose_key_faults(
         limit = max(smallest.size, 2) if smallest.size <= _REPEATED_FAULTS_MAX else FAULTS_MAX
     chosen = [*hits, *_rank(candidates, finding)][:limit]
     if len(chosen) == len(earlier):
-        later = len(spans) - len(earlier)
-        return KeyFaults(chosen, f"{pluralize(later, 'more fault')} came after the failure." * bool(later))
+        return KeyFaults(
+            chosen, _describe_later_faults([one for one in spans if one not in earlier], finding)
+        )
     if repeats and smallest and smallest.is_looped and repeats.original and smallest.size <= len(chosen):
         loop = f"This rerun injected {pluralize(smallest.size, 'fault')} in a loop"
         return KeyFaults(
@@ -96,6 +97,18 @@ def choose_key_faults(
         reasons.append(f"the nearest in time of {kinds}, which does not prove a cause")
     count = f"{len(chosen)} of the {len(earlier)} faults before the failure"
     return KeyFaults(chosen, f"Shown: {count}, namely {' and '.join(reasons)}.")
+
+
+def _describe_later_faults(later: Sequence[FaultSpan], finding: Finding | None) -> str:
+    """Count the faults after the finding, and the affected operations in which they may have had a part."""
+    if not later or finding is None:
+        return ""
+    text = f"{pluralize(len(later), 'more fault')} came after this case of the failure."
+    begin_ns = min(one.requested for one in later) * 1e9
+    if count := sum(one.time >= begin_ns for one in finding.affected):
+        share = f"{count:,} of the {len(finding.affected):,} affected operations"
+        text += f" {share} completed after the next fault had begun."
+    return text
 
 
 def has_refused(span: FaultSpan, call: Call) -> bool:

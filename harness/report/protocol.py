@@ -7,6 +7,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from splitbrain.harness.history import History, Op
+from splitbrain.harness.report.findings import Finding
 from splitbrain.harness.report.formatting import format_value
 from splitbrain.harness.report.raft_rules import RULES
 from splitbrain.harness.report.shades import LabelledFault
@@ -25,16 +26,20 @@ def build_protocol_diagram_data(
     faults: Iterable[LabelledFault],
     results: Results | None,
     history: History | None,
+    proof: Finding | None,
 ) -> dict[str, Any]:
-    """Return the data that `protocol.js` draws. Times are in seconds."""
+    """Return the data that `protocol.js` draws, with the violation of the report's `proof`, in seconds."""
+    evidence = _find_first_evidence(results) if results else None
     broken = _find_violation_time(steps, results, history)
+    if proof and proof.evidence and proof.evidence.operations and not _has_broken_rule(results):
+        evidence, broken = proof.evidence, proof.detected_at
     messages = steps[0].about == "message"
     drawn = _select_events_to_draw(steps, broken) if messages else steps
     return {
         "nodes": nodes,
         "steps": drawn,
         "messages": _describe_traffic(steps, nodes, results) if messages else "",
-        "evidence": _list_responses_in_evidence(results, history),
+        "evidence": _list_responses_in_evidence(evidence, history),
         "faults": [
             {
                 "start": one.begin_ns / 1e9,
@@ -45,7 +50,7 @@ def build_protocol_diagram_data(
             for one in faults
         ],
         "broken": broken,
-        "why": _explain_violation(results),
+        "why": _explain_violation(results, evidence),
         "omitted": steps[0].left_out + len(steps) - len(drawn),
         "has_gossip": any(step.member or step.about == "gossip" for step in drawn),
         "has_raft": any(step.role for step in drawn),
@@ -53,14 +58,18 @@ def build_protocol_diagram_data(
     }
 
 
-def _explain_violation(results: Results | None) -> str:
+def _has_broken_rule(results: Results | None) -> bool:
+    problems = results.problems if results else ()
+    return any(problem.kind == "violation" and problem.error is None for problem in problems)
+
+
+def _explain_violation(results: Results | None, evidence: Evidence | None) -> str:
     """Return a text that explains which rule or promise the run violated, or "" if it violated none."""
     if results is None:
         return ""
     for problem in results.problems:
         if problem.kind == "violation" and problem.error is None:
             return f"{problem.message.removesuffix('.')}. {RULES.get(problem.detail or '', '')}".strip()
-    evidence = _find_first_evidence(results)
     return "" if evidence is None else evidence.summary
 
 
@@ -86,9 +95,9 @@ def _describe_traffic(steps: Sequence[ProtocolEvent], nodes: Sequence[str], resu
     return f"The nodes sent each other {least}{count:,} messages{each}."
 
 
-def _list_responses_in_evidence(results: Results | None, history: History | None) -> list[dict[str, Any]]:
+def _list_responses_in_evidence(evidence: Evidence | None, history: History | None) -> list[dict[str, Any]]:
     """Return the time and text of the last few successful responses in the evidence."""
-    if results is None or history is None or (evidence := _find_first_evidence(results)) is None:
+    if evidence is None or history is None:
         return []
     answers = [op for index in sorted(evidence.operations) if (op := history.ops[index]).type == "ok"]
     return [{"at": op.time / 1e9, "text": _describe_response(op)} for op in answers[-EVIDENCE_MAX:]]
@@ -120,7 +129,7 @@ def _find_violation_time(
     """
     if results is None:
         return None
-    if any(problem.kind == "violation" and problem.error is None for problem in results.problems):
+    if _has_broken_rule(results):
         return max((step.at for step in steps if not step.ended), default=None)
     if history is None or (evidence := _find_first_evidence(results)) is None:
         return None

@@ -209,7 +209,7 @@ def _build_report_content(analysis: Analysis) -> tuple[dict[str, Any], dict[str,
     data["nodes"] = {log.node: overview.topology.label(log.node) for log in found}
     if steps := account.list_protocol_events(run, found):
         data["protocol"] = protocol.build_protocol_diagram_data(
-            steps, run.nodes, lasted, run.results, history
+            steps, run.nodes, lasted, run.results, history, findings[-1] if findings else None
         )
         data["protocol"]["datacenters"] = overview.topology.datacenters
         accused = findings[-1].nodes if findings else ()

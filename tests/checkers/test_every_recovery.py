@@ -356,3 +356,8 @@ def test_requests_that_hang_from_the_deadline_to_the_next_fault_count(until, nex
     steps = FIRST + fault("kill", next_fault, 13)
     history = build(lambda at, n: 2 < at < until, steps, code=ErrorCode.TIMEOUT, error_seconds=5)
     assert judge(history).outcome == outcome
+
+
+def test_a_pass_claims_only_that_requests_were_served():
+    summary = judge(build(lambda at, n: 2 < at < 3, FIRST)).verdicts[1].summary
+    assert summary == "After 1 of 1 heal, the system was seen to serve requests as before."

@@ -259,3 +259,8 @@ def test_a_set_whose_final_reads_are_disjoint_does_not_pass(nodes):
 def test_a_set_is_not_blamed_for_elements_of_an_unknown_function():
     verdict = SetFull().check(build(call(1, "broadcast", 1), call(2, "read", [1])))
     assert verdict.valid == "unknown" and "broadcast" in verdict.summary
+
+
+def test_a_long_failure_is_said_to_be_between_two_nodes():
+    results = judge(FailureOutlastsBound(9, NODES), build(call(15, "members", {"n3": "alive"}, "n1")))
+    assert "One node could not reach another for " in str(results.verdicts[0].details)

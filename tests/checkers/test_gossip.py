@@ -448,13 +448,16 @@ def test_a_return_during_another_operation_is_no_resurrection(recorded: Recorded
 
 def test_a_suspicion_does_not_prolong_the_convergence(recorded: Recorded) -> None:
     verdict = judged(recorded, KILLED, STARTED, views(31), views(79, n1="n3 suspect"), views(80))
-    assert verdict.summary == "The slowest agreement of the views after a heal took 1.0 s (limit 10 s)."
+    assert verdict.summary == (
+        "The slowest agreement of the views after a heal took at most 1.0 s (limit 10 s), including the wait "
+        "for the next sample."
+    )
 
 
 def test_the_slowest_convergence_may_follow_an_earlier_heal(recorded: Recorded) -> None:
     brief = fault(50, "start-pause", {"nodes": ["n3"]}) + fault(51, "stop-pause", {"nodes": ["n3"]})
     verdict = judged(recorded, KILLED, STARTED, views(36, **SEEN), views(37), brief, views(52))
-    assert "took 7.0 s (limit 10 s)" in verdict.summary
+    assert "took at most 7.0 s (limit 10 s)" in verdict.summary
     assert verdict.details["slowest convergence seconds"] == 7.0
 
 
@@ -476,3 +479,8 @@ def test_a_long_gap_without_views_after_the_last_heal_is_unknown(recorded: Recor
 def test_a_pass_does_not_deny_the_faults_of_a_foreign_nemesis(recorded: Recorded) -> None:
     summary = judged(recorded, views(1), fault(5, "bounce", {}), views(20)).summary
     assert summary == "All agents saw each other alive. No fault is known to have made one unreachable."
+
+
+def test_a_false_failure_names_the_size_of_the_connected_group(recorded: Recorded) -> None:
+    verdict = judged(recorded, KILLED, STARTED, views(45, **SEEN))
+    assert "3 agents, including both, had been connected without a fault" in verdict.summary

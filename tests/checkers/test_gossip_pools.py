@@ -50,8 +50,8 @@ def test_each_pool_has_its_own_bounds(history):
     assert verdict.valid == "valid"
     assert verdict.summary == (
         "Unreachable agents were marked failed within 2.0 s on the LAN (limit 5 s) and 18.0 s on the WAN "
-        "(limit 20 s). The slowest agreement of the views after a heal took 1.0 s on the LAN (limit 6 s) and "
-        "12.0 s on the WAN (limit 15 s)."
+        "(limit 20 s). The slowest agreement of the views after a heal took at most 1.0 s on the LAN "
+        "(limit 6 s) and 12.0 s on the WAN (limit 15 s), including the wait for the next sample."
     )
     detections = {one["name"]: one["detections seconds"] for one in verdict.details["pools"]}
     assert detections == {"LAN pool of dc1": [], "LAN pool of dc2": [2.0], "WAN pool": [18.0]}

@@ -11,7 +11,9 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from splitbrain.checkers.versions.sessions import GUARANTEES, SINGLE, Sessions
+from splitbrain.checkers.versions.staleness import Staleness
 from splitbrain.harness.history import History, Op, OpType
+from splitbrain.harness.run.checking import check_history_and_decide_outcome
 from tests.support import campaigns
 from tests.support.oracle import with_continuing_clients, without_the_accused
 from tests.support.steps import Choices, choices
@@ -475,3 +477,12 @@ def history_from(steps: Choices, keys: int, numbered: bool) -> list[Op]:
             op = Op(at, at, kind, begun.process, begun.f, begun.key, value, None, None, number)
         ops.append(op)
     return ops
+
+
+def test_without_a_promise_the_next_checker_explains_a_pass(recorded: Recorded) -> None:
+    history = recorded(*one_after_another((0, "write", 1), (0, "read", 1)))
+    results = check_history_and_decide_outcome(history, [Sessions(()), Staleness(1.5)], [])
+    assert results.verdicts[0].summary.endswith("no session guarantee was required.")
+    assert results.summary.startswith("staleness: 0 of 1 read")
+    results = check_history_and_decide_outcome(history, [Sessions([RYW]), Staleness(1.5)], [])
+    assert results.summary.startswith("sessions: ")

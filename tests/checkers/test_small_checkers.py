@@ -133,3 +133,15 @@ def test_performance_gives_quantiles_and_rates_over_time(recorded: Recorded) -> 
     assert series["fail"] == [0.0, 0.0, 0.0, 0.0, 1.0]
     assert verdict.details["latency ms"]["0.99"] == 500.0
     assert series["latency ms over time"]["0.5"] == [500.0, 500.0, 500.0, 500.0, None]
+
+
+def test_a_wait_for_a_request_is_not_called_an_outage(recorded: Recorded) -> None:
+    late = Availability(recovery=5).check(recorded(*KILL, *operation(8, 0, "ok")))
+    assert late.summary == (
+        "Every node served 2.5 s after the end of the last heal or sooner (bound 5 s). "
+        "n1 got no new request for the first 2.0 s of that time."
+    )
+    down = Availability(recovery=5).check(recorded(*KILL, *operation(6.1, 0, "info"), *operation(8, 1, "ok")))
+    assert (
+        down.summary == "Every node served again 2.5 s after the end of the last heal or sooner (bound 5 s)."
+    )

@@ -105,7 +105,7 @@ FIGURES = {
     "p50": ("median latency", "ms"),
     "p99": ("99th-percentile latency", "ms"),
     "rate": ("successful operations", "per second"),
-    "recovery": ("recovery after the last fault", "s"),
+    "recovery": ("time to a success on every node after the last heal", "s"),
     "detection": ("detection of failures", "s"),
 }
 """The label and the unit of each metric that is compared across nights. "recovery" is the time from the last

@@ -33,6 +33,8 @@ class Narration:
     """The nodes on which the run's failure showed. What happened to them is told first."""
     datacenters: Mapping[str, Sequence[str]] = field(default_factory=dict, hash=False)
     """The nodes of each datacenter, if there are several."""
+    killed: Mapping[str, float] = field(default_factory=dict, hash=False)
+    """For a pause, the seconds after which another fault killed a node."""
 
     @property
     def period(self) -> str:

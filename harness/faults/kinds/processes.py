@@ -10,7 +10,7 @@ import msgspec
 
 from splitbrain.harness.faults.kinds.base import FaultKind
 from splitbrain.harness.faults.kinds.losses import LOSSES, DiskLoss, describe_losses
-from splitbrain.harness.faults.kinds.narration import Narration, join_words
+from splitbrain.harness.faults.kinds.narration import Narration, group_nodes, join_words
 from splitbrain.harness.faults.kinds.record import (
     FaultRecord,
 )
@@ -114,13 +114,22 @@ class PauseRecord(FaultRecord, frozen=True, kw_only=True):
         text = f"{narration.name_passive(self.nodes)} paused (SIGSTOP)"
         if narration.seconds is None:
             return f"{text} {narration.period}"
-        others = [node for node in self.nodes if node not in narration.revived]
-        if len(others) < len(self.nodes):
-            text += f", and resumed (SIGCONT) {format_duration(narration.seconds)} later"
-        else:
-            text += f", to be resumed {format_duration(narration.seconds)} later"
-        if others:
-            text += f"; another fault killed {join_words(others)} or prolonged the pause"
+        resumed = [node for node in self.nodes if node in narration.revived]
+        others = [node for node in self.nodes if node not in resumed]
+        unexplained = [node for node in others if node not in narration.killed]
+        later = f"{format_duration(narration.seconds)} later"
+        if resumed:
+            subject = f"{Narration().name_passive(resumed)} " if others else ""
+            text += f", and {subject}resumed (SIGCONT) {later}"
+        elif unexplained:
+            text += f", to be resumed {later}"
+        kills = group_nodes(
+            (node, format_duration(narration.killed[node])) for node in others if node in narration.killed
+        )
+        for seconds, nodes in kills.items():
+            text += f"; another fault killed {join_words(nodes)} {seconds} into the pause"
+        if unexplained:
+            text += f"; another fault killed {join_words(unexplained)} or prolonged the pause"
         if self.held:
             text += (
                 "; messages from the other nodes were held back from just before the pause, and arrived "

@@ -330,3 +330,10 @@ def test_a_long_cycle_is_followed_by_a_shorter_one_that_real_time_gives(
     assert len(analysis.cases["G-single-item"][0].transactions) == 5
     assert len(analysis.cases["G-single-item-realtime"][0].transactions) == 2
     assert analysis.to_verdict().evidence[0].details["kind"] == "G-single-item-realtime"
+
+
+def test_the_evidence_has_the_first_two_reads_that_conflict(analysed: Analyse, events: Make) -> None:
+    rows = events("in turn", ["ax1", "ax2", "ax3", "ax4", "rx1", "rx13", "rx12", "rx1234"])
+    evidence = analysed(LISTS, rows).to_verdict().evidence
+    pairs = [one.operations for one in evidence if one.kind == "incompatible-order"]
+    assert pairs == [[10, 11, 14, 15], [10, 11, 12, 13]]

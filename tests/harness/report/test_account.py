@@ -244,3 +244,49 @@ def test_a_history_that_was_deleted_is_not_said_to_have_been_empty(run):
 )
 def test_the_gist_of_a_proof_is_a_whole_sentence(first):
     assert Finding("", 0, (), "", reason=f"{first}. So T1 [x] is (much) earlier.").gist == first
+
+
+def act_slowly(run, begin, end, f, value):
+    run.run.add(begin, "info", "nemesis", f)
+    run.run.add(end, "info", "nemesis", f, value=value)
+
+
+def replace_partition_slowly(run, *polls):
+    run.act(2, "start-partition", {"cut": cut(["n1"], ["n2", "n3"])})
+    act_slowly(run, 4, 5, "start-partition", {"cut": cut(["n2"], ["n1", "n3"])})
+    act_slowly(run, 7, 8, "stop-partition", {"cut": [], "leaders": [*map(list, polls)]})
+
+
+def test_counts_and_delays_say_from_when_they_count_if_a_fault_ended_slowly(run):
+    replace_partition_slowly(run)
+    send(run, lambda node, at: (node == "n1" and 2 < at < 5.5) or (node == "n2" and 5 < at < 8.5))
+    first, second = list_rows(run)
+    assert first.sentence.endswith("and for up to 1.00 s more until the next partition")
+    assert "succeeded in the first 2.00 s: 40 of 40" in first.describe_effects()
+    assert first.returns == [
+        "n1 served again at 5.560 s (560 ms after the next partition had replaced this one)"
+    ]
+    assert second.returns == [
+        "n2 served again at 8.560 s (1.56 s after the start of the heal, which took 1.00 s)"
+    ]
+
+
+@pytest.mark.parametrize(
+    ("deposed", "named", "is_leader"), [(4.8, "n2", True), (3.8, "n2", False), (4.8, None, False)]
+)
+def test_a_leader_that_a_slow_injection_deposed_is_named(run, deposed, named, is_leader):
+    replace_partition_slowly(run, (5.3, named))
+    steps = [lead(3, "n2", 3), ProtocolEvent(deposed, "n2", role="follower", term=3), lead(6, "n3", 4)]
+    _, [_, (sentence, *_)] = follow(run, steps)
+    assert sentence.startswith("n2, the leader,") == is_leader
+
+
+@pytest.mark.parametrize(("until", "has_outage"), [(3.9, True), (2.5, False)])
+def test_requests_that_waited_for_a_new_leader_are_an_outage(run, until, has_outage):
+    isolate(run, "n1", 2, 8)
+    for tenth in range(100):
+        at = tenth / 10 + 0.05
+        run.run.add(at, "invoke", tenth, "read", node="n2")
+        run.run.add(until if 2 < at < until else at + 0.01, "ok", tenth, "read", node="n2")
+    list_rows(run)
+    assert ("succeeded for 1.90 s" in report.write(run.directory).read_text()) == has_outage

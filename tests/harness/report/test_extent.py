@@ -5,8 +5,13 @@ import re
 import pytest
 
 from splitbrain.checkers.set_full import SetFull
+from splitbrain.checkers.transactions import Transactions
 from splitbrain.harness import report
+from splitbrain.harness.report import run_files
+from splitbrain.harness.report.explanation import list_findings
+from splitbrain.harness.report.protocol import build_protocol_diagram_data
 from splitbrain.harness.store import ProblemRecord
+from splitbrain.harness.store.protocol_trace import ProtocolEvent
 from splitbrain.harness.verdict import Evidence, Verdict
 from tests.harness.report.stories import Story
 
@@ -100,3 +105,32 @@ def test_the_proof_names_an_earlier_failure_of_another_kind(story, stale_at):
     assert "Two conflicting updates" in page
     for words in ("First anomaly of this kind", "Another kind showed earlier, at 1.000 s: Stale reads."):
         assert (words in page) == (stale_at == 1)
+
+
+def test_later_faults_are_not_cleared_of_later_violations(story):
+    story.inject("pause", 0.5, 2, nodes=["n2"])
+    story.inject("pause", 4, 8, nodes=["n3"])
+    story.read_stale_value(1, "n2")
+    story.call(3, "n1", "write", 1, key="r2")
+    story.call(3.5, "n1", "write", 2, key="r2")
+    story.call(6, "n3", "read", None, 1, key="r2")
+    story.explain()
+    assert (
+        "1 more fault came after this case of the failure. "
+        "1 of the 2 affected operations completed after the next fault had begun."
+    ) in read_top(story)[2]
+    run = run_files.load(story.directory)
+    [proof] = list_findings(run)
+    run.results.verdicts[0].evidence.sort(key=lambda one: one is proof.evidence)
+    steps = [ProtocolEvent(0, "n1", role="leader", term=1)]
+    assert build_protocol_diagram_data(steps, run.nodes, [], run.results, run.history, proof)["broken"] == 1
+
+
+def test_a_transactional_anomaly_is_not_called_the_first(story):
+    elements = [*range(1000, 1004)]
+    story.call(1, "n1", "txn", [["append", "x", one] for one in elements])
+    story.call(2, "n1", "txn", [["append", "x", 5]])
+    for at, found in ((3, [*elements, 5]), (4, [5, *elements])):
+        story.call(at, "n1", "txn", [["r", "x", None]] * 2, [["r", "x", found]] * 2)
+    first = story.explain(Transactions("list-append"))[0]
+    assert first.startswith("Example of an anomaly") and "the system served a transaction via n1" in first

@@ -202,3 +202,25 @@ def test_a_record_with_missing_or_foreign_fields_has_a_sentence(data):
 def test_a_lone_node_is_no_leader(nodes, subject):
     [span] = list_spans((1, "start-kill", {**N2, "target": "leader"}), (3, "stop-kill", N2), nodes=nodes)
     assert span.sentence.startswith(subject)
+
+
+@pytest.mark.parametrize(
+    ("paused", "killed", "end"),
+    [
+        (
+            ["n2", "n3"],
+            "n2",
+            ", and n3 was resumed (SIGCONT) 3.00 s later; another fault killed n2 1.00 s into the pause",
+        ),
+        (["n2"], "n2", "; another fault killed n2 1.00 s into the pause"),
+        (["n2"], "n1", ", to be resumed 3.00 s later; another fault killed n2 or prolonged the pause"),
+    ],
+)
+def test_a_pause_says_which_nodes_were_resumed_and_which_were_killed(paused, killed, end):
+    pause, _ = list_spans(
+        (1, "start-pause", {"nodes": paused}),
+        (2, "start-kill", {"nodes": [killed]}),
+        (4, "stop-pause", {"nodes": paused[1:]}),
+        (5, "stop-kill", {"nodes": [killed]}),
+    )
+    assert pause.sentence.endswith(f"paused (SIGSTOP){end}")

@@ -55,7 +55,10 @@ def test_a_ring_of_majorities_is_told_by_the_links_that_are_left() -> None:
     cut = [(f"n{a + 1}", f"n{b + 1}") for a, b in permutations(range(5), 2) if (a, b) not in linked]
     assert (
         formatting.describe_partition(NODES, cut)
-        == "still linked: n1–n2 n5, n2–n1 n3, n3–n2 n4, n4–n3 n5, n5–n1 n4"
+        == "still linked: n1 ↔ n2, n1 ↔ n5, n2 ↔ n3, n3 ↔ n4, n4 ↔ n5"
+    )
+    assert "n2 → n1, n1 ↔ n5, n2 → n3," in formatting.describe_partition(
+        NODES, [*cut, ("n1", "n2"), ("n3", "n2")]
     )
 
 
