@@ -109,7 +109,7 @@ def _measure_first_wait(span: FaultSpan, requests: Attempts, service: Service) -
 
     `Service.outage` leaves out the requests that waited for a new leader, and were then answered.
     """
-    if service.returned is None:
+    if service.returned is None or not service.successes:
         return 0.0
     answered = span.begin + service.returned
     waiting = requests.between(round(span.begin * 1e9), round(answered * 1e9))

@@ -174,8 +174,8 @@ def _build_span(fault: Fault, nodes: Sequence[str], narrator: FaultNarrator, lea
         is_sudden = not (kind.is_graceful or kind.operator_action or delay)
         since = begin if is_sudden else requested - 0.001  # the time of a firing is rounded
         leads = leaders.list_at_fault(since + delay, begin + delay, hit)
-        if kind.cuts and fault.leaders and not leads:
-            # A slow injection can depose the leader before it completes. The system then still names it.
+        if kind.cuts and fault.leaders and not (leads or leaders.is_traced):
+            # A slow, real injection can depose the leader before it completes, while others still name it.
             named = ends.intersection([fault.leaders[0][1]])
             leads = leaders.list_at_fault(requested, begin, named)
     concerned = sorted((one.node for one in leads), key=lambda node: (node != fault.victim, node not in hit))

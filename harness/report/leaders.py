@@ -69,7 +69,7 @@ class Leaders:
         *,
         is_traced: bool = False,
     ) -> None:
-        self.datacenters = datacenters
+        self.datacenters, self.is_traced = datacenters, is_traced
         self.homes = {node: name for name, nodes in datacenters.items() for node in nodes}
         faults = timeline.list_injected_faults(history) if history else []
         periods = {name: [*_follow_roles(steps, {*nodes})] for name, nodes in datacenters.items()}

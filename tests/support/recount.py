@@ -32,6 +32,8 @@ class Fault(NamedTuple):
     begin: int
     end: int
     value: dict
+    replaced: int = 0
+    """For a partition, when the next one had taken its place."""
 
     @property
     def killed(self):
@@ -55,7 +57,7 @@ def list_requests(events):
 
 def list_faults(events):
     """A fault lasts from the completion of its start to the next start or stop with its name."""
-    faults, requested, active = [], {}, {}
+    faults, requested, active, replacing = [], {}, {}, {}
     for event in (one for one in events if one["process"] == "nemesis"):
         verb, _, kind = event["f"].partition("-")
         name, time = event.get("fault_id"), event["time"]
@@ -64,12 +66,16 @@ def list_faults(events):
         if (event["f"], name) not in requested:
             requested[event["f"], name] = time
             ended = [key for key in active if key[0] == kind and name in (None, key[1])]
+            if event["f"] == "start-partition" and ended:
+                replacing[name] = len(faults)
             faults += [active.pop(key)._replace(end=time) for key in ended]
             continue
         since = requested.pop((event["f"], name))
         if verb == "start":
             waited = event["value"].get("waited")  # a graceful stop takes effect with its signal
             begin = time if waited is None else since + round(waited * 1e9)
+            if kind == "partition" and (place := replacing.pop(name, None)) is not None:
+                faults[place] = faults[place]._replace(replaced=begin)
             active[kind, name] = Fault(kind, begin, events[-1]["time"], event["value"])
     return sorted([*faults, *active.values()], key=lambda fault: fault.begin)
 
@@ -167,7 +173,7 @@ class Recount:
     def _compare_sides(self, fault, cells):
         covered = []
         for place, cell in enumerate(cells):
-            if not (counts := re.fullmatch(r"([\d,]+) of ([\d,]+)|none sent", cell)):
+            if not (counts := re.fullmatch(r"([\d,]+) of ([\d,]+)(?: in the first .*)?|none sent", cell)):
                 continue
             name, _, note = cells[place - 1].partition(": ")
             covered += (nodes := self._name_nodes(name.partition(" with ")[0]))
@@ -203,7 +209,8 @@ class Recount:
         for names, first, last, delay in re.findall(pattern, text):
             told.update(nodes := self._name_nodes(names))
             times = [returns[node] for node in nodes]
-            shown = {(first or last): min(times), last: max(times), delay: max(times) - fault.end}
+            since = fault.replaced if 0 < fault.replaced < max(times) else fault.end
+            shown = {(first or last): min(times), last: max(times), delay: max(times) - since}
             self._expect("recovery", all(is_shown_as(*pair) for pair in shown.items()), cells)
         for names in re.findall(r"([^|;]*) not seen to serve again", text):
             told.update(nodes := self._name_nodes(names))
@@ -278,7 +285,7 @@ class Recount:
     def _compare_outage(self, text):
         pattern = (
             rf"at ([\d.]+ s),[^.]* no request(?: via ([^.]*?))? (succeeded|was served) for ({DURATION})\. "
-            r"During the whole fault, ([\d,]+) of ([\d,]+)"
+            r"(?:During the whole|In the first [^,]* of the) fault, ([\d,]+) of ([\d,]+)"
         )
         for at, via, verb, length, *counts in re.findall(pattern, text):
             nodes, fits = self._name_nodes(via or "all nodes"), False

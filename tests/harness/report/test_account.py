@@ -275,9 +275,9 @@ def test_counts_and_delays_say_from_when_they_count_if_a_fault_ended_slowly(run)
     ("deposed", "named", "is_leader"), [(4.8, "n2", True), (3.8, "n2", False), (4.8, None, False)]
 )
 def test_a_leader_that_a_slow_injection_deposed_is_named(run, deposed, named, is_leader):
-    replace_partition_slowly(run, (5.3, named))
+    replace_partition_slowly(run, (3.1, "n2"), (5.3, named), (6.1, "n3"), (6.5, "n3"))
     steps = [lead(3, "n2", 3), ProtocolEvent(deposed, "n2", role="follower", term=3), lead(6, "n3", 4)]
-    _, [_, (sentence, *_)] = follow(run, steps)
+    _, [_, (sentence, *_)] = follow(run, steps, is_traced=False)
     assert sentence.startswith("n2, the leader,") == is_leader
 
 

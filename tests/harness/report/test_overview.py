@@ -127,7 +127,7 @@ def test_no_heal_is_drawn_between_a_partition_and_its_replacement(tmp_path):
     add_operation(run, 1, 10, "n2")
     ((first, second),) = lay_out(run, tmp_path).faults
     assert first.left + first.width == pytest.approx(second.left)
-    assert "for another 3.00 s" in first.title
+    assert "for up to 3.00 s more" in first.title
 
 
 def test_a_probe_for_a_missing_service_is_not_drawn_as_an_outage(tmp_path):
