@@ -20,6 +20,7 @@ from splitbrain.harness.verdict import Evidence, Validity, Verdict
 if TYPE_CHECKING:
     from splitbrain.checkers.elle import cases
     from splitbrain.checkers.elle._decisions import BaseConsistencyModelChecker
+    from splitbrain.checkers.elle.cases import AnomalyCase
 
 EVIDENCE_MAX = 5
 _UNWRITTEN_VALUES = "what was read and never written (if it was there at first, say so: --initial)"
@@ -62,7 +63,7 @@ class Analysis:
     nothing: str = ""
     """The reason why the history has nothing to check, or ""."""
     details: dict[str, Any] = field(default_factory=dict)
-    first_conflict: cases.AnomalyCase | None = None
+    first_conflict: AnomalyCase | None = None
     """The earliest pair of incompatible reads. Those in `cases` have the longest read, which may be late."""
 
     @property

@@ -114,7 +114,8 @@ class ListAppendHistory:
         for read in reads[np.argsort(ends, kind="stable")]:
             other = longest.setdefault(key := int(lists.key[read]), int(read))
             length = min(self.view[read], self.view[other])
-            if not np.array_equal(*(lists.elements[lists.low[one] :][:length] for one in (read, other))):
+            own, earlier = (lists.elements[lists.low[one] :][:length] for one in (read, other))
+            if not np.array_equal(own, earlier):
                 return other, int(read)
             if self.view[read] > length:
                 longest[key] = int(read)
