@@ -11,7 +11,7 @@ from pathlib import Path
 from splitbrain.harness import assembly, execution, store
 from splitbrain.harness.campaigns.night.gate import Gate, read_kept_records
 from splitbrain.harness.history import History
-from splitbrain.harness.options import REAL_WORLD, RunOptions, resolve
+from splitbrain.harness.options import RunOptions, resolve
 from splitbrain.harness.report import pages
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.recorder import UnwritableHistory
@@ -22,6 +22,7 @@ from splitbrain.harness.suite import main_job
 from splitbrain.harness.test import Test
 from splitbrain.harness.workers.import_path import restore_user_pythonpath
 from splitbrain.harness.workers.pool import Job
+from splitbrain.harness.worlds.catalogue import get_world_traits
 
 
 class RunJob(Job[Path]):
@@ -74,7 +75,7 @@ class RunJob(Job[Path]):
 def preload_modules(job: RunJob) -> None:
     """Do once what every worker would do before and after its run."""
     restore_user_pythonpath()  # the nodes inherit the environment of the hubs' server
-    if main_job.has_full_load(job.options) and job.record.world == REAL_WORLD:
+    if main_job.has_full_load(job.options):
         from splitbrain.harness.worlds.netns.cluster import start_hub_server
 
         start_hub_server()
@@ -82,5 +83,5 @@ def preload_modules(job: RunJob) -> None:
         importlib.import_module(f"splitbrain.harness.{name}")
     assembly.build_checkers(assembly.build_test(job.record))
     pages.compile_report_templates()
-    if job.record.world == REAL_WORLD:
+    if get_world_traits(job.record.world).is_local:
         resolve.build_world(job.options).find_setup_problem()  # the result of the probe is cached

@@ -160,8 +160,8 @@ def test_no_checker_names_a_fault():
         for path in (ROOT / "checkers").rglob("*.py")
         for node in ast.walk(ast.parse(path.read_text()))
         if isinstance(node, ast.Constant) and node.value in names
-        # These two mean a client's request.
-        if not (node.value == "request" and path.name in ("lifecycle.py", "examples.py"))
+        # These mean a client's request.
+        if not (node.value == "request" and path.name in ("lifecycle.py", "examples.py", "outage_bounds.py"))
         if (node.value, path.name) != ("clock", "convergence.py")  # a kind of problem
     ]
     assert not found

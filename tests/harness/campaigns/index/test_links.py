@@ -17,8 +17,8 @@ from splitbrain.harness import report, store
 from splitbrain.harness.campaigns import index
 from splitbrain.harness.campaigns.index import digests
 from splitbrain.harness.waiting import Polls
-from tests.harness.campaigns.index.test_serve import served
 from tests.support import screenshot
+from tests.support.serving import served
 
 SMALL = "--world=sim --workload=register --nodes=3 --time-limit=4 --rate=100 --concurrency=6 --seed=2"
 BUG = "--bug=AdvancesMatchIndexOnSend"

@@ -4,10 +4,7 @@ from __future__ import annotations
 
 import json
 import re
-import threading
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
 from http.client import HTTPConnection, HTTPResponse
 from pathlib import Path
 from typing import Any
@@ -16,24 +13,11 @@ from urllib.parse import urljoin, urlsplit
 import pytest
 
 from splitbrain.harness import store
-from splitbrain.harness.campaigns.index.serve import StoreServer
 from splitbrain.harness.history import Op, encode
 from splitbrain.harness.report import run_files
 from tests.support import screenshot
 from tests.support.nights import Nights
-
-
-@contextmanager
-def served(root: Path) -> Iterator[str]:
-    """The address that the command prints."""
-    with StoreServer(root, port=0) as serving:
-        thread = threading.Thread(target=serving.serve_forever, kwargs={"poll_interval": 0.01})
-        thread.start()
-        try:
-            yield serving.url
-        finally:
-            serving.shutdown()
-            thread.join()
+from tests.support.serving import served
 
 
 def get(url: str, path: str, **headers: str) -> tuple[HTTPResponse, str]:
