@@ -78,7 +78,7 @@ def test_a_hunt_names_the_command_within_a_minute(tmp_path):
         [*SPLITBRAIN, "hunt", "--system=app.toml", "--budget=1min", "--trials=1", "--checklist=off"], tmp_path
     )
     assert done.returncode == 1, done
-    assert LOST[1:] in done.stdout
+    assert "redis responded to `INCRBY` from api, but the response was lost" in done.stdout
     table = places.read_table(next(tmp_path.glob("store/places/*.json")))
     assert table.places["request:INCRBY from api to redis"].tries["request:lose-response"] == 1
 
