@@ -50,7 +50,7 @@ _LINE_LENGTH = 115
 
 
 class Overview(RunAccount):
-    """The account of a run in words, whatever its outcome."""
+    """The account of a run as text, whatever its outcome."""
 
     @property
     def first_faults(self) -> Sequence[FaultRow]:
