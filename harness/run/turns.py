@@ -62,9 +62,15 @@ _LENGTH_FACTORS = (0.4, 1.2)
 
 
 def has_cycled_main_phase(test: Test) -> bool:
-    """Return whether the cycle times all faults. In the simulator, a seed draws the times of the first."""
-    timings = {series.timing for series in test.nemesis.series}
-    return timings == {"until"} or (timings == {"open"} and not test.is_simulated)
+    """Return whether the cycle times all faults. Otherwise a seed draws the times of the first.
+
+    It does so in the simulator, and for overlapping faults from which the system need not recover: one of
+    those alone may do damage after which no overlap can be tested.
+    """
+    nemesis = test.nemesis
+    is_drawn = test.is_simulated or (nemesis.has_overlaps and nemesis.safety_only)
+    timings = {series.timing for series in nemesis.series}
+    return timings == {"until"} or (timings == {"open"} and not is_drawn)
 
 
 def compute_longest_cycle_seconds(test: Test) -> float:
