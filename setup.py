@@ -11,6 +11,7 @@ setuptools would install instead.
 
 from __future__ import annotations
 
+import compileall
 import os
 import shutil
 from pathlib import Path
@@ -61,6 +62,13 @@ class EditableWheel(editable_wheel):
         restore_links()
         self.distribution.package_dir = {"": EDITABLE_ROOT}  # for this layout, setuptools writes a plain path
         super().finalize_options()
+
+    def run(self) -> None:
+        super().run()
+        # pip does this for other installs. With PYTHONDONTWRITEBYTECODE, which container images often set,
+        # every process would otherwise compile its imports again.
+        for name in DIRECTORIES:
+            compileall.compile_dir(name, quiet=2, workers=0)
 
 
 class Build(build):
