@@ -21,7 +21,6 @@ from __future__ import annotations
 
 import json
 import operator
-import os
 import pickle
 import re
 import shlex
@@ -36,12 +35,12 @@ from typing import Any
 
 import msgspec
 
-from splitbrain import ROOT
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.values import INFER_INITIAL
 from splitbrain.checkers.elle.transactions import NotTransactions, Workload, from_history
 from splitbrain.harness.history import BrokenHistory, History, edn
 from splitbrain.harness.history.json_array import write_json
+from splitbrain.harness.import_path import build_worker_environment
 from splitbrain.harness.kernels import dispatch
 from splitbrain.harness.kernels.timing import COMPILATION, COMPILING_MESSAGE
 from splitbrain.harness.verdict import Evidence, Verdict
@@ -134,18 +133,14 @@ class Transactions:
         return shlex.split(self.command) if isinstance(self.command, str) else list(self.command)
 
     def _run_analysis(self, command: Sequence[str], file: Path, history: History) -> Verdict:
-        environment = {
-            # Let the subprocess import splitbrain even if it is not installed.
-            "PYTHONPATH": os.pathsep.join(path for path in (str(ROOT), *sys.path) if path),
-            dispatch.BUDGET_VARIABLE: str(dispatch.get_interpreter_budget()),
-        }
+        budget = {dispatch.BUDGET_VARIABLE: str(dispatch.get_interpreter_budget())}
         try:
             process = subprocess.Popen(
                 [*command, str(file)],
                 stdout=subprocess.PIPE,
                 stderr=subprocess.PIPE,
                 text=True,
-                env=os.environ | environment,
+                env=build_worker_environment() | budget,
             )
         except OSError as error:
             return _build_unknown_verdict(f"Not judged: {self._build_command()[0]} cannot be run: {error}.")

@@ -24,7 +24,8 @@ WINGS = {
     "reading": "results.py report campaigns/index kept confirmation.py judge /checkers",
     "records": """
         store records faults history log_errors file_patterns.py text_files.py attribute_types.py secrecy
-        durations.py errors.py kernels limits.py remedies.py terminal.py verdict.py waiting.py __init__.py
+        durations.py errors.py import_path.py kernels limits.py remedies.py terminal.py verdict.py waiting.py
+        __init__.py
     """,
     "proconsul": "/impl",
 }

@@ -38,7 +38,8 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "harness/limits.py": (),
     "harness/terminal.py": (),
     "harness/verdict.py": (),
-    "harness/kernels": ("harness.kernels",),
+    "harness/import_path.py": ("ROOT",),
+    "harness/kernels": ("harness.kernels", "harness.import_path"),
     "harness/kernels/sources.py": (),
     "harness/faults/kinds": (
         "harness.faults.kinds",
@@ -52,7 +53,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "harness/faults/replayed.py": ("harness.faults.kinds", "harness.faults.timeline"),
     "checkers": (
         *("checkers", "harness.kernels", "harness.history", "harness.verdict"),
-        *("harness.limits", "harness.terminal", "harness.errors"),
+        *("harness.limits", "harness.terminal", "harness.errors", "harness.import_path"),
         *("harness.faults.timeline", "harness.faults.kinds", "harness.faults.operations"),
         "harness.faults.replayed",
         *("harness.records.availability", "harness.records.losable_nodes", "harness.records.options"),

@@ -22,7 +22,7 @@ from contextlib import contextmanager, nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from splitbrain import ROOT
+from splitbrain.harness.import_path import build_worker_environment
 from splitbrain.harness.kernels import deferred, dispatch, location
 from splitbrain.harness.worlds.guarded import open_guarded_directory
 
@@ -46,14 +46,13 @@ class CheckerWarmUpProcess:
         missing = [name for name in [*built_in, _SEARCH] if not _get_warm_up_marker_path(name).exists()]
         if not missing or not location.is_cache_writable():
             return
-        path = os.pathsep.join([str(ROOT), *filter(None, sys.path)])
         try:
             self._process = subprocess.Popen(
                 [sys.executable, "-P", "-m", __name__, *missing],
                 stdin=subprocess.PIPE,
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.DEVNULL,
-                env=os.environ | {"PYTHONPATH": path},
+                env=build_worker_environment(),
                 start_new_session=True,  # keeps Ctrl-C away from it
             )
             deferred.lower_priority(self._process.pid)  # before its slow imports

@@ -21,7 +21,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain import ROOT
+from splitbrain.harness.import_path import build_worker_environment
 from splitbrain.harness.kernels import location
 
 _WORTHWHILE_SECONDS = 1.0
@@ -63,7 +63,6 @@ def start_compiling() -> None:
     """Hand the recorded kernels to a new process. A process that ends by `os._exit` must call this itself."""
     if _Requests.seconds < _WORTHWHILE_SECONDS or not location.is_cache_writable():
         return
-    path = os.pathsep.join([str(ROOT), *filter(None, sys.path)])
     with (
         suppress(OSError),
         location.hold_compilation_lock("deferred", wait=False) as lock,  # a later command will ask again
@@ -77,7 +76,7 @@ def start_compiling() -> None:
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
             pass_fds=lock,
-            env=os.environ | {"PYTHONPATH": path},
+            env=build_worker_environment(),
             process_group=0,  # a session of its own would get an equal share of the processors
         )
         process.returncode = 0  # it is meant to outlive this process, so Popen must not warn

@@ -24,7 +24,7 @@ SOURCES = (
     ),
     *("harness/records/availability.py", "harness/records/losable_nodes.py", "harness/records/options.py"),
     "harness/records/checker.py",
-    *("harness/limits.py", "harness/terminal.py", "harness/errors.py"),
+    *("harness/limits.py", "harness/terminal.py", "harness/errors.py", "harness/import_path.py"),
 )
 """The files and directories that a kernel may depend on."""
 

@@ -22,9 +22,9 @@ from multiprocessing.connection import Connection
 from queue import SimpleQueue
 from typing import IO, Any
 
+from splitbrain.harness.import_path import build_worker_environment, restore_user_pythonpath
 from splitbrain.harness.secrecy import HidingStream
 from splitbrain.harness.workers import expectation
-from splitbrain.harness.workers.import_path import build_worker_environment, restore_user_pythonpath
 
 CONFIRM, INTERRUPT = "confirm", "interrupt"
 RETIRE = Ellipsis
