@@ -209,7 +209,8 @@ class FaultCycle:
             outcome.seconds = max(outcome.seconds, (self._driver.now() - begin_ns) / 1e9)
             if wait and wait.has_broken_promise:
                 raise Ended
-            if leader is None or outcome.was_in_vain:  # a further start needs the successor
+            # A further start needs a successor that serves.
+            if leader is None or outcome.was_in_vain or (wait and outcome.seconds >= wait.bound_seconds):
                 break
             leader = self._injector.get_polled_leader()
         await self._order_fault(series, Operation(turn.kind.stop_operation_name))
@@ -272,11 +273,15 @@ class FaultCycle:
         settling = SettlingPoller(self._test, self._environment.cluster, self._driver)
         settling.start(is_needed=not self._test.is_simulated)  # a replay would lack its requests
         seconds = max(_PROMPT_RECOVERY_SECONDS, takeover.compute_service_seconds(self._test))
+        healed_ns, reaction = self._driver.now(), self._driver.reaction
+
+        def has_recovered() -> bool:
+            # The rumours of the next fault could reunite members that would never find each other.
+            has_agreed = reaction is None or reaction.has_settled(healed_ns, lasting_ns=0)
+            return has_agreed and settling.settled_ns is not None and self._service.is_serving_as_before()
+
         try:
-            return await self.wait(
-                min(self._driver.now() + nanoseconds(seconds), latest_ns),
-                lambda: settling.settled_ns is not None and self._service.is_serving_as_before(),
-            )
+            return await self.wait(min(healed_ns + nanoseconds(seconds), latest_ns), has_recovered)
         finally:
             settling.cancel()
 

@@ -30,8 +30,11 @@ def test_a_cut_is_noticed_only_when_every_member_has_noticed_every_loss():
     assert not views.has_noticed(ISOLATION)
     assert not views.has_noticed([("n1", "n2"), ("n2", "n1")]) and not views.has_seen_detection
     look(views, 2, "n1", n2="failed", n3="failed")
-    assert views.has_noticed(ISOLATION) and views.has_seen_detection
-    views.record(Op(0, 3 * SECOND, "info", NEMESIS, "start-partition"))
+    look(views, 4, "n3", n1="failed")
+    assert not views.has_noticed(ISOLATION) and views.has_seen_detection  # its last rumours still spread
+    look(views, 5, "n2", n1="failed")
+    assert views.has_noticed(ISOLATION)
+    views.record(Op(0, 6 * SECOND, "info", NEMESIS, "start-partition"))
     assert not views.has_noticed(ISOLATION)
 
 
@@ -41,7 +44,7 @@ def test_agreement_must_last_on_every_member_and_after_the_heal(status):
     for seconds in range(1, 6):
         for node in NODES:
             look(views, seconds, node, n1=status if (seconds, node) == (2, "n3") else "alive")
-    assert not views.has_settled(0)
+    assert not views.has_settled(0) and views.has_settled(5 * SECOND, lasting_ns=0)
     look(views, 6, "n3")
     assert views.has_settled(0) and not views.has_settled(3 * SECOND)
 
