@@ -208,6 +208,7 @@ def build_test(record: TestRecord, *, from_record: bool = False) -> Test:
         nemesis=package,
         concurrency=record.concurrency,
         rate=record.rate,
+        peak_rate=record.peak_rate,
         time_limit=record.time_limit,
         operation_timeout=record.operation_timeout,
         seed=record.seed,

@@ -33,7 +33,7 @@ from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.run.progress import PhaseRecorder
 from splitbrain.harness.run.recorder import UnwritableHistory
 from splitbrain.harness.run.share_hint import find_egress_hint, find_share_hint
-from splitbrain.harness.store import Results, TestRecord
+from splitbrain.harness.store import FAILED, Results, TestRecord
 from splitbrain.harness.store.chosen_load import adopt_chosen_load
 from splitbrain.harness.test import OnlineChecker, Test
 from splitbrain.harness.workers.expectation import raise_if_abandoned
@@ -82,6 +82,8 @@ class Supervisor:
     is_one_of_many: bool = True
     """Whether the checkers run in this process, and the history gets no cache of its columns. Starting
     processes and writing a cache would cost more than a short run's check."""
+    ends_at_failure: bool = False
+    """Whether a certain failure is printed when it is seen, and its run goes on only to the final reads."""
 
     def watch_run(self, run: Run, directory: Path) -> AbstractContextManager[Watchers]:
         """Return the context in which the cluster runs."""
@@ -139,7 +141,8 @@ def run_and_check(run: Run, directory: Path | None, supervisor: Supervisor | Non
                 return CheckedRun(run, history, phases, add_harms(results, history, run.test, file.parent))
 
         checked = check()
-        if (seconds := find_control_seconds(checked.results)) and _can_have_control(run):
+        is_over = supervisor.ends_at_failure and checked.results.outcome in FAILED
+        if not is_over and (seconds := find_control_seconds(checked.results)) and _can_have_control(run):
             if isinstance(run.world, ConfigurableWorld):
                 run.world.tell(f"Running {seconds} s without faults, to see whether the errors need a fault.")
             seen = _add_control(checked, file, seconds)

@@ -523,6 +523,8 @@ class Test:
     """The seed of the run's random choices."""
     script: Script | None = None
     """The operations and faults to replay. With None, the generators draw them."""
+    peak_rate: float | None = None
+    """What replaces `rate` around the starts and ends of faults."""
     long_fault_seconds: float = 0.0
     """How long a fault must last for the workload. It is 0 if the user has given the faults' times."""
     collects_evidence: bool = True

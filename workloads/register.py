@@ -65,6 +65,8 @@ WRITES = 0.6
 """The share of plain writes among the operations of writing clients. The rest are compare-and-sets."""
 
 OPERATIONS_PER_MORTAL_KEY = 40
+CLIENTS_PER_MORTAL_KEY = 10
+"""Among many more, no client would return to such a key with a cached version before it is retired."""
 MORTAL = (("read", 0.25), ("delete", 0.25), ("write", 0.2), ("cas before", 0.2), ("cas", 0.1))
 """The mix of the writing clients' operations on a deletable key. It includes reads, so that these clients can
 cache versions."""
@@ -297,7 +299,7 @@ class RegisterGenerator(msgspec.Struct, frozen=True):
         process = context.choose_free_process()
         if not isinstance(process, int):
             return PENDING
-        number = context.random.randrange(len(self.slots))
+        number = self._choose_slot(context, process % context.concurrency)
         slot = self.slots[number]
         values = self.values
         is_reader = process % context.concurrency < context.concurrency // 2
@@ -319,6 +321,13 @@ class RegisterGenerator(msgspec.Struct, frozen=True):
             slot, keys = slot.build_replacement_key(keys), keys + 1
         slots = (*self.slots[:number], slot, *self.slots[number + 1 :])
         return operation, RegisterGenerator(slots, keys, values, self.compares)
+
+    def _choose_slot(self, context: Context, thread: int) -> int:
+        last = len(self.slots) - 1
+        if context.concurrency <= len(self.slots) * CLIENTS_PER_MORTAL_KEY or not last:
+            return context.random.randrange(last + 1)
+        first = (context.concurrency - CLIENTS_PER_MORTAL_KEY) // 2  # half of them only read
+        return last if first <= thread < first + CLIENTS_PER_MORTAL_KEY else context.random.randrange(last)
 
     def update(self, context: Context, event: Op) -> Generator:
         if event.f == "write" and event.value is None and event.error_code == ErrorCode.NOT_SENT:

@@ -65,8 +65,6 @@ class TerminalSupervisor(Supervisor):
     """Compares a run with the project's kept failures, so that crash images can go past the open ones."""
     deadline: float = field(default=math.inf, kw_only=True)
     """The end of a night's budget, by `time.monotonic`."""
-    ends_at_failure: bool = field(default=False, kw_only=True)
-    """Whether a certain failure is printed when it is seen, and its run goes on only to the final reads."""
     _has_announced: bool = field(default=False, init=False)
 
     def __post_init__(self) -> None:

@@ -5,6 +5,8 @@ Each takes sources (`harness.generator.to_generator`) and returns a generator.
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 import msgspec
 
 from splitbrain.harness.generator.core import (
@@ -65,6 +67,7 @@ class _StaggerGenerator(PassiveWrapper, frozen=True):
     next_time: int
     burst: int = 1
     count: int = 1
+    get_speed: Callable[[int], float] | None = None
 
     def op(self, context: Context) -> Step:
         step = self.source.op(context)
@@ -77,7 +80,12 @@ class _StaggerGenerator(PassiveWrapper, frozen=True):
             time = self.next_time
             operation = _copy_with_time(operation, time)
         gap = 0 if self.count % self.burst else int(context.random.random() * 2 * self.interval)
-        return operation, _StaggerGenerator(source, self.interval, time + gap, self.burst, self.count + 1)
+        if self.get_speed is not None:
+            gap = int(gap / self.get_speed(time))
+        rest = _StaggerGenerator(
+            source, self.interval, time + gap, self.burst, self.count + 1, self.get_speed
+        )
+        return operation, rest
 
 
 def stagger(seconds: float, source: Source) -> Generator:
@@ -89,9 +97,14 @@ def stagger(seconds: float, source: Source) -> Generator:
     return _StaggerGenerator(to_generator(source), nanoseconds(seconds), 0)
 
 
-def stagger_bursts(seconds: float, size: int, source: Source) -> Generator:
-    """Emit the source at the average rate of `stagger`, but `size` operations at the same time."""
-    return _StaggerGenerator(to_generator(source), nanoseconds(seconds * size), 0, size)
+def stagger_bursts(
+    seconds: float, size: int, source: Source, get_speed: Callable[[int], float] | None = None
+) -> Generator:
+    """Emit the source at the average rate of `stagger`, but `size` operations at the same time.
+
+    `get_speed` returns the factor of that rate at a time in nanoseconds.
+    """
+    return _StaggerGenerator(to_generator(source), nanoseconds(seconds * size), 0, size, get_speed=get_speed)
 
 
 class _FixedIntervalGenerator(PassiveWrapper, frozen=True):

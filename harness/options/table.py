@@ -251,7 +251,8 @@ class RunOptions:
     workload: str | None = _declare(
         "what the clients do: all, or a comma-separated list of register, set, counter, queue, lock, append, "
         "bank, invariant, ..., or module:Class (default: {default})",
-        default_text="register,set,gossip, or what a system file promises; in a night or a hunt: all",
+        default_text="register,set,gossip, or what a system file promises; also append,session in the "
+        "README's job; in a night or a hunt: all",
         defaults={"sweep": "all", "shrink": "register"},
         group="workload",
     )
@@ -307,6 +308,14 @@ class RunOptions:
     rate: float | None = _declare(
         "operations per second of all clients (default: the workload's, or less if a system file's set-up "
         "measures a low capacity; in a sweep, the seed draws it)",
+        parse=parse_positive_number,
+        metavar="HZ",
+        group="workload",
+    )
+    peak_rate: float | None = _declare(
+        "operations per second in the first seconds of a run, and after each start and end of a fault "
+        "(default: --rate)",
+        commands=("test",),
         parse=parse_positive_number,
         metavar="HZ",
         group="workload",

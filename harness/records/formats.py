@@ -8,8 +8,8 @@ TEST = 8
 `judging.evidence`, `share`, `roles` or options for Kubernetes, format 3 no `egress` or
 `said.works_without_messages`, format 4 no `fallback` or `origin`, and format 5 no `said.membership.wan`,
 and no `covers_clean_stops` in exemptions. Format 6 has no `lease` or `permits_loss` in its promise.
-Format 7 has no `leadership`, `drives_application`, `client_functions` or `own_world`, and `cluster_started`
-only at a higher speed or in a crash image."""
+Format 7 has no `leadership`, `drives_application`, `client_functions`, `own_world` or `peak_rate`, and
+`cluster_started` only at a higher speed or in a crash image."""
 VERDICTS = 7
 """verdicts.json. Format 1 has no `tested`, `untested` or codes.
 Format 2 names crashes as release 0.3.0 did. Format 3 has no excuses, and names failures in English.

@@ -114,6 +114,8 @@ class Spec(BaseSpec, frozen=True, kw_only=True):
     """Target operations per second, of all clients together."""
     time_limit: float
     """Seconds of the main phase."""
+    peak_rate: float | None = None
+    """What replaces `rate` around the starts and ends of faults."""
     interval: float | None = None
     """Seconds from one fault to the next. If None, the nemesis decides."""
     fault_duration: float | None = None

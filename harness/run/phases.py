@@ -8,7 +8,7 @@ from contextlib import nullcontext, suppress
 from typing import Any, Protocol, runtime_checkable
 
 from splitbrain.harness import generator as gen
-from splitbrain.harness.faults.operations import COLLECT_ASSERTIONS, is_fault_start
+from splitbrain.harness.faults.operations import COLLECT_ASSERTIONS, is_fault_operation, is_fault_start
 from splitbrain.harness.faults.timeline import list_cluster_fault_states
 from splitbrain.harness.generator import Generator, Operation
 from splitbrain.harness.generator.core import get_own_key
@@ -53,6 +53,10 @@ NEMESIS_TIMEOUT = 60.0
 _SERVICE_SECONDS_AFTER_FAILURE = 3.0
 """How long a failed run waits for the system to serve again, so that its final reads can show a loss."""
 
+_PEAK_NS = 6_000_000_000
+"""How long the peak rate lasts: an election, and the service after it. A longer wait is for a system that is
+late, and full processors would excuse that."""
+
 CLIENTS_STREAM = "clients"
 """The name of the workload's random stream."""
 
@@ -85,9 +89,11 @@ class FollowsWorkload(Protocol):
     def follow_workload(self, source: gen.Source) -> gen.Source: ...
 
 
-def pace_clients(test: Test, source: gen.Source) -> Generator:
-    """Return the workload's operations at the test's rate."""
-    paced = stagger_bursts(1 / test.rate, get_burst_size(test), source)
+def pace_clients(
+    test: Test, source: gen.Source, get_speed: Callable[[int], float] | None = None
+) -> Generator:
+    """Return the workload's operations at the test's rate, times `get_speed` of their time."""
+    paced = stagger_bursts(1 / test.rate, get_burst_size(test), source, get_speed)
     return gen.with_own_random_stream(CLIENTS_STREAM, paced)
 
 
@@ -127,6 +133,7 @@ class PhaseRunner:
         self._has_recovered = False
         self._served_ns = 0
         """When the last outage of the latest recovery ended."""
+        self._peak_end_ns = _PEAK_NS
         self._setbacks: list[aftermath.ClockSetback] = []
         interpreter = Interpreter(
             concurrency=test.concurrency,
@@ -236,6 +243,8 @@ class PhaseRunner:
             self._interactive.note_load_key(event.key)
         if event.process == NEMESIS:
             self.injector.record_event(event)
+            if is_fault_operation(event.f):
+                self._peak_end_ns = event.time + _PEAK_NS
             if is_fault_start(event.f):
                 self._restarts.on_fault_start()
             self._setbacks += aftermath.list_clock_setbacks(event)
@@ -352,10 +361,14 @@ class PhaseRunner:
         source = test.workload.generator(test)
         if isinstance(test.cluster_observer, FollowsWorkload):
             source = test.cluster_observer.follow_workload(source)
-        paced = pace_clients(test, source)
+        paced = pace_clients(test, source, self._get_speed if test.peak_rate else None)
         if isinstance(test.workload, ObservesFaults) and (reads := test.workload.build_observations(test)):
             return gen.any_of(reads, paced)
         return paced
+
+    def _get_speed(self, time_ns: int) -> float:
+        peak_rate = self.test.peak_rate
+        return peak_rate / self.test.rate if peak_rate and time_ns < self._peak_end_ns else 1.0
 
     async def _run_schedule(self) -> Generator | None:
         """Run a main phase whose faults have fixed times. Return the clients' remaining work."""

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import importlib
+import os
 import sys
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
 from splitbrain.harness import assembly, execution, store
 from splitbrain.harness.campaigns.night.gate import Gate, read_kept_records
 from splitbrain.harness.history import History
+from splitbrain.harness.import_path import restore_user_pythonpath
 from splitbrain.harness.options import RunOptions, resolve
 from splitbrain.harness.report import pages
 from splitbrain.harness.run.crowding import CpuLoadMonitor
@@ -20,7 +23,6 @@ from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.store.signatures import DIVERGED
 from splitbrain.harness.suite import main_job
 from splitbrain.harness.test import Test
-from splitbrain.harness.workers.import_path import restore_user_pythonpath
 from splitbrain.harness.workers.pool import Job
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
@@ -78,6 +80,9 @@ def preload_modules(job: RunJob) -> None:
     if main_job.has_full_load(job.options):
         from splitbrain.harness.worlds.netns.cluster import start_hub_server
 
+        # Otherwise each request wakes its node at once, which then serves it alone and at twice the cost.
+        with suppress(OSError):
+            os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
         start_hub_server()
     for name in ("report.run_page", "report.issue"):
         importlib.import_module(f"splitbrain.harness.{name}")

@@ -23,16 +23,23 @@ _WITH_PROCESSES: Mapping[str, Mapping[str, Any]] = {
 }
 _AT_FULL_LOAD: Mapping[str, Mapping[str, Any]] = {
     # Above the rate that a machine serves, each client sends its next request as soon as it has a response.
-    "register": {"rate": 100_000.0, "concurrency": 100, "time_limit": 12.0},
-    "set": {"time_limit": 12.0, "nemesis": "partition:leader,partition:majorities-ring"},
+    "register": {"peak_rate": 100_000.0, "concurrency": 200, "nodes": 3},
+    "set": {"time_limit": 12.0, "nemesis": "partition:succession,partition:majorities-ring"},
     "append": {
-        "rate": 300.0,
+        "peak_rate": 300.0,
         "concurrency": 12,
         "time_limit": 12.0,
         "nodes": 3,
         "nemesis": "partition:leader,partition:one-way",
     },
-    "session": {"rate": 500.0, "concurrency": 30, "time_limit": 12.0, "nodes": 3},
+    # Its elections outlast the promised staleness, so a new leader that answers too early breaks that.
+    "session": {
+        "peak_rate": 400.0,
+        "concurrency": 45,
+        "time_limit": 12.0,
+        "nodes": 3,
+        "setting": ('performance={"raft_multiplier":2}',),
+    },
     "gossip": {"nemesis": "partition:succession,partition:bridge"},
 }
 
@@ -45,7 +52,7 @@ def is_main_job(options: RunOptions) -> bool:
 
 def has_full_load(options: RunOptions) -> bool:
     """Return whether the main job fills this machine. A user's program, rate or timing keeps it light."""
-    own = {"agent", "client", "rate", "servers", "speed", "interval", "fault_duration"}
+    own = {"agent", "client", "rate", "peak_rate", "servers", "speed", "interval", "fault_duration"}
     is_open = options.given.isdisjoint(own)
     return is_main_job(options) and is_open and get_world_traits(options.world).is_local
 

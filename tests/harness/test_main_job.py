@@ -19,7 +19,7 @@ def build_records(*words):
 def test_local_runs_get_the_full_load_and_their_commands_repeat_them():
     records = build_records("--world=netns")
     assert [record.name for record in records.values()] == [f"{name}-partition" for name in records]
-    assert records["register"].rate > 1000
+    assert records["register"].peak_rate > 1000
     assert [name for name, record in records.items() if record.reads == "default"] == ["session"]
     cuts = ",".join(record.nemesis for record in records.values())
     assert all(f"partition:{cut}" in cuts for cut in ("one-way", "bridge", "majorities-ring"))
@@ -40,7 +40,7 @@ def test_local_runs_get_the_full_load_and_their_commands_repeat_them():
 )
 def test_other_runs_keep_their_load(words):
     record = build_records(*words.split())["register"]
-    assert (record.rate, record.concurrency, record.time_limit) == (100, 10, 16)
+    assert (record.rate, record.peak_rate, record.concurrency, record.time_limit) == (100, None, 10, 16)
 
 
 def test_the_users_options_win():

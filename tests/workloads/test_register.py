@@ -59,6 +59,13 @@ def done(invoked: Op, values: dict[str, Any]) -> Refused | None:
     return None
 
 
+def test_a_crowd_leaves_the_deletable_keys_to_a_few_readers_and_writers():
+    events = served(done, concurrency=150)
+    deleted = {op.key for op in events if op.f == "write" and op.value is None}
+    users = {op.process for op in events if op.key in deleted}
+    assert len(deleted) > 3 and users == set(range(70, 80))
+
+
 @pytest.mark.parametrize(("is_broken", "valid"), [(False, "valid"), (True, "invalid")])
 def test_a_client_that_caches_versions_passes(is_broken: bool, valid: str) -> None:
     def compare_versions(invoked: Op, values: dict[str, Any]) -> Refused | None:

@@ -3,6 +3,7 @@
 import itertools
 import shutil
 import sys
+from collections import Counter
 from dataclasses import replace
 from pathlib import Path
 
@@ -11,7 +12,11 @@ import pytest
 from benchmarks.judgement import default_files, runs
 from benchmarks.judgement.defaults import DefaultCase
 from splitbrain import History
+from splitbrain.harness import assembly
 from splitbrain.harness.faults.timeline import list_injected_faults
+from splitbrain.harness.options import resolve
+from splitbrain.harness.options.parsing import parse_run_options
+from splitbrain.harness.run.turns import has_cycled_main_phase
 from tests.support.commands import get_only_run, require_programs, run_test
 
 CLUSTER = DefaultCase(
@@ -31,6 +36,7 @@ SERVER = replace(
     CLUSTER, bug="wedges", layout="single", faults="pause+kill", takeover="none", leader="unnamed"
 )
 FORGETFUL = replace(SERVER, bug="forgets", faults="kill", workload="set", loses="30s")
+PEAK = "--rate=2", "--peak-rate=40"
 WORKER = replace(SERVER, bug="stuck-worker", layout="worker", faults="kill", workload="invariant")
 
 
@@ -160,6 +166,23 @@ def test_kinds_overlap_although_their_cycles_have_used_up_the_time_limit(play):
     first, second, *later = run["faults"]
     assert run["outcome"] == "valid" and first.end_ns < second.begin_ns
     assert any(one.end_ns > other.begin_ns for one, other in itertools.pairwise(later))
+
+
+def test_faults_that_need_no_recovery_overlap_before_their_cycles():
+    def is_cycled(nemesis):
+        options = parse_run_options(["--world=netns", "--seed=1"])
+        record = assembly.new_test_record(resolve.build_spec(options, "set", nemesis))
+        return has_cycled_main_phase(assembly.build_test(record))
+
+    assert is_cycled("broken-disk:rotten") and is_cycled("pause,kill")
+    assert not is_cycled("broken-disk:rotten,kill")
+
+
+def test_the_peak_rate_applies_only_after_the_start_and_each_change_of_the_faults(play):
+    run = play(CLUSTER.twin, "--nemesis=pause[target=n1 start=20 duration=20]", "--time-limit=60", *PEAK)
+    ops = History.read(Path(run["path"], "history.jsonl")).ops
+    sent = Counter(op.time // 10**10 for op in ops if op.type == "invoke")  # in tens of seconds
+    assert min(sent[0], sent[2], sent[4]) > 100 and max(sent[1], sent[3], sent[5]) < 50
 
 
 def test_the_users_times_are_kept_although_they_are_too_short_for_a_takeover(play):
