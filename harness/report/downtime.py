@@ -55,16 +55,6 @@ def describe_downtime(history: History, rows: Sequence[FaultRow]) -> str:
     return f"{text} {pluralize(len(found) - 1, 'other fault')} had an outage too." if found[1:] else text
 
 
-def list_stored_downtime(results: Results | None) -> list[str]:
-    """Return a sentence on the longest outage of all requests, if any, without reading the history."""
-    periods = [one for one in read_periods(results.verdicts if results else ()) if one.kind == "fault"]
-    longest = max(periods, key=lambda period: period.service.outage, default=None)
-    if longest is None or longest.service.outage < _SECONDS_MIN:
-        return []
-    duration = format_duration(longest.service.outage)
-    return [f"During the fault at {longest.at:.1f} s, no request was served for {duration}."]
-
-
 def measure_longest_outage(results: Results) -> float:
     """Return the most seconds for which no request, or none of one operation, was served."""
     periods = read_periods(results.verdicts)
@@ -72,8 +62,8 @@ def measure_longest_outage(results: Results) -> float:
     return max(outages, default=0.0)
 
 
-def list_downtime_after_heals(results: Results | None, spans: Sequence[FaultSpan] | None = None) -> list[str]:
-    """Return a sentence on the longest outage after a heal, if any. Only `spans` show a slow disk."""
+def describe_downtime_after_heals(results: Results | None, spans: Sequence[FaultSpan]) -> str:
+    """Return a sentence on the longest outage after a heal, or ""."""
     periods = read_periods(results.verdicts if results else ())
     found = [
         (period, *outage)
@@ -81,12 +71,12 @@ def list_downtime_after_heals(results: Results | None, spans: Sequence[FaultSpan
         if period.kind == "recovery" and (outage := _find_healed_outage(period, periods[0]))
     ]
     if not found:
-        return []
+        return ""
     period, subject, seconds = max(found, key=lambda one: one[2])
-    when = f"{'After' if spans is None else 'With no fault active, after'} the heal at {period.at:.1f} s"
-    if lasting := outages.find_background_fault(spans or (), period.at):
+    when = f"With no fault active, after the heal at {period.at:.1f} s"
+    if lasting := outages.find_background_fault(spans, period.at):
         when = f"After another fault was healed at {period.at:.1f} s, with the {lasting.text} still active"
-    return [f"{when}, no {subject} was served for {format_duration(seconds)}."]
+    return f"{when}, no {subject} was served for {format_duration(seconds)}."
 
 
 def _find_healed_outage(period: PeriodRecord, baseline: PeriodRecord) -> tuple[str, float] | None:

@@ -19,11 +19,7 @@ from splitbrain.harness.history import FAIL
 from splitbrain.harness.records.spec import IDLE
 from splitbrain.harness.report import run_files, run_logs
 from splitbrain.harness.report.account import RunAccount, build_account
-from splitbrain.harness.report.downtime import (
-    describe_downtime,
-    list_downtime_after_heals,
-    list_stored_downtime,
-)
+from splitbrain.harness.report.downtime import describe_downtime, describe_downtime_after_heals
 from splitbrain.harness.report.fault_table import FaultRow, count_faults
 from splitbrain.harness.report.formatting import add_availability, build_headline, format_duration, pluralize
 from splitbrain.harness.report.logs import Log
@@ -41,8 +37,6 @@ _REJECTIONS = {
     ErrorCode.NO_CONNECTION: "could not connect",
 }
 """The words for the usual reasons why an operation has no effect."""
-_QUICK_HISTORY_BYTES = 8 << 20
-"""A larger history is not read a second time just for the lines on service."""
 _TERMINAL_FAULTS_MAX = 4
 _FIRST_SCREEN_LINES = 4
 _LINE_LENGTH = 115
@@ -115,11 +109,10 @@ class Overview(RunAccount):
         if not self.run.history:
             return []
         during_faults = describe_downtime(self.run.history, self.faults)
+        after_heals = describe_downtime_after_heals(self.run.results, self.spans)
         notes = {
-            "unfinished": describe_interrupted_wait(self.run),
-            "outage": " ".join(
-                [during_faults, *list_downtime_after_heals(self.run.results, self.spans)]
-            ).strip(),
+            "unfinished": describe_interrupted_wait(self),
+            "outage": f"{during_faults} {after_heals}".strip(),
         }
         return [(label, text) for label, text in notes.items() if text]
 
@@ -180,11 +173,6 @@ def _format_service_lines(overview: Overview) -> list[str]:
 def read_service_lines(directory: Path, results: Results | None) -> list[str]:
     """Return the lines on the outages of the run in `directory`, and on what it missed if it was ended."""
     try:
-        if (directory / "history.jsonl").stat().st_size > _QUICK_HISTORY_BYTES:
-            return [
-                f"outage: {text}"
-                for text in list_stored_downtime(results) + list_downtime_after_heals(results)
-            ]
         run = replace(run_files.load(directory), results=results)
         return [*map(make_printable, _format_service_lines(build_overview(run, ())))]
     except Exception:  # no error may hide the verdict, and writing the report has recorded it

@@ -14,25 +14,25 @@ from splitbrain.checkers.service_account import get_service_account
 from splitbrain.checkers.service_record import select_requests
 from splitbrain.harness.history import History
 from splitbrain.harness.report import outages
-from splitbrain.harness.report.fault_spans import FaultSpan, list_fault_spans
-from splitbrain.harness.report.run_files import StoredRun
+from splitbrain.harness.report.account import RunAccount
+from splitbrain.harness.report.fault_spans import FaultSpan
 
 _SENTENCES_MAX = 3
 
 
-def describe_interrupted_wait(run: StoredRun) -> str:
+def describe_interrupted_wait(account: RunAccount) -> str:
     """Return `describe_unfinished` for a run that was ended early, or else ""."""
+    run = account.run
     is_interrupted = run.results is None or any(one.kind == "interrupted" for one in run.results.problems)
     if run.history is None or not is_interrupted:
         return ""
-    return describe_unfinished(run.history, run.nodes)
+    return describe_unfinished(run.history, account.spans)
 
 
-def describe_unfinished(history: History, nodes: Sequence[str]) -> str:
+def describe_unfinished(history: History, spans: Sequence[FaultSpan]) -> str:
     """Return what was missing after the faults, or "" if nothing was, or if a fault was still active."""
     if not len(history) or get_service_account(history).periods[-1].kind not in ("baseline", "recovery"):
         return ""
-    spans = list_fault_spans(history, nodes)
     sentences = [*_describe_service(history, spans)]
     with suppress(msgspec.ValidationError):  # a user's workload may have other operations of these names
         sentences += _describe_work(Run(history), spans) if "check" in history.fs else ()

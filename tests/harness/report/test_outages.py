@@ -14,6 +14,7 @@ from splitbrain.harness.judge.windows import Terms
 from splitbrain.harness.records.options import Roles
 from splitbrain.harness.records.promises import Exemption
 from splitbrain.harness.report import issue, overview, run_files, run_page, story
+from splitbrain.harness.report.fault_spans import list_fault_spans
 from splitbrain.harness.report.outages import find_lasting_outage
 from splitbrain.harness.report.unfinished import describe_unfinished
 from splitbrain.harness.verdict import Evidence, Verdict
@@ -185,13 +186,13 @@ def test_a_pass_states_an_outage_that_a_fault_ended_before_its_deadline(applicat
     assert (f"no {subject} was served for 16.9 s" in summary) == bool(subject)
 
 
-def test_a_large_history_is_not_read_again_for_its_outage(application, monkeypatch):
+def test_the_terminal_states_the_outage_of_a_large_history_as_the_page_does(application):
     application.send()
-    application.explain(ServiceOverTime(5))
-    results = run_files.load(application.directory).results
-    monkeypatch.setattr(overview, "_QUICK_HISTORY_BYTES", 0)
-    monkeypatch.delattr(run_files, "load")
-    assert "served for 5.95 s" in overview.read_service_lines(application.directory, results)[0]
+    _, page = application.tell(ServiceOverTime(5))
+    file = application.directory / "history.jsonl"
+    file.write_bytes(file.read_bytes().replace(b"{", b"{" + b" " * 9_000_000, 1))
+    [line] = overview.read_service_lines(application.directory, run_files.load(application.directory).results)
+    assert "served for 5.95 s" in line and line.removeprefix("outage: ") in page
 
 
 @pytest.mark.parametrize(("seconds", "is_stated"), [(6, True), (0.5, False)])
@@ -215,7 +216,7 @@ def test_an_operation_that_works_hides_no_outage_of_another(application, seconds
 def test_only_missing_work_or_service_is_unfinished(application, fails, is_done, words):
     application.send(fails)
     application.check(is_done, [31])
-    text = describe_unfinished(application.history, NODES)
+    text = describe_unfinished(application.history, list_fault_spans(application.history, NODES))
     assert words in text and bool(text) == bool(words)
 
 
@@ -223,7 +224,8 @@ def test_a_wait_that_was_cut_off_names_the_document_that_meilisearch_lost(tmp_pa
     packed = Path(__file__).with_name("cut_off_wait.jsonl.gz").read_bytes()
     (file := tmp_path / "history.jsonl").write_bytes(gzip.decompress(packed))
     history = History.read(file)
-    text, verdict = describe_unfinished(history, ["n1"]), FinalChecks().check(history)
+    text = describe_unfinished(history, list_fault_spans(history, ["n1"]))
+    verdict = FinalChecks().check(history)
     assert "1 acknowledged ID: add 556569273" in text and "n1 was stopped gracefully at 14." in text
     assert verdict.valid == "unknown" and "556569273" in verdict.summary
     assert not any(advice in verdict.summary for advice in ("kept changing", "--rate", "nodes = 1"))
