@@ -14,13 +14,14 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from splitbrain.harness.history import OK, OPEN, History
+from splitbrain.harness.report.fault_table import FaultRow
 from splitbrain.harness.report.formatting import (
     explain_unsuccessful_outcome,
     format_duration,
     format_operation,
     format_value,
 )
-from splitbrain.harness.report.shades import FaultBand, LabelledFault, lay_out_fault_bands
+from splitbrain.harness.report.shades import FaultBand, lay_out_fault_bands
 from splitbrain.harness.verdict import Evidence
 
 OPERATIONS_MAX = 40
@@ -93,7 +94,7 @@ class TimelineDiagram:
 
 
 def lay_out_diagram(
-    history: History, evidence: Evidence, faults: Sequence[LabelledFault] = ()
+    history: History, evidence: Evidence, faults: Sequence[FaultRow] = ()
 ) -> TimelineDiagram | None:
     """Compute a timeline diagram of the operations in the evidence. Return None if it has no client
     operations."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -12,10 +12,12 @@ from splitbrain.checkers.service_record import PeriodRecord, read_periods
 from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.faults.kinds.narration import join_words, quote
 from splitbrain.harness.faults.operations import OBSERVATIONS, is_fault_start, list_nemesis_operations
+from splitbrain.harness.history import History
 from splitbrain.harness.report import series
 from splitbrain.harness.report.fault_service import FaultService, Side
 from splitbrain.harness.report.fault_spans import FaultSpan
 from splitbrain.harness.report.formatting import (
+    describe_fault_effect,
     describe_side,
     format_duration,
     format_fault_name,
@@ -26,6 +28,7 @@ from splitbrain.harness.report.formatting import (
 from splitbrain.harness.report.leader_sentences import describe_leaders_during
 from splitbrain.harness.report.leaders import Leaders
 from splitbrain.harness.report.run_files import StoredRun
+from splitbrain.harness.store import FaultChartStyleRecord
 
 _DEFAULT_COLOUR = "#8a8a8a"
 _LATE_SECONDS_MIN = 1.0
@@ -163,12 +166,7 @@ def _list_unrecognized_faults(run: StoredRun) -> list[FaultRow]:
     if run.test is None or run.history is None:
         return []
     marks = [mark for mark in run.test.marks if not any(map(is_fault_start, mark.start))]
-    rows = []
-    for interval in series.extract_fault_intervals(run.history, marks, run.nodes):
-        mark = marks[interval.mark]
-        label = f"{mark.name} ({interval.text})" if interval.text else mark.name
-        sentence = f"{label} lasted {format_duration(interval.end - interval.start)}"
-        rows.append(FaultRow(interval.start, interval.end, mark.name, sentence, label, mark.colour))
+    rows = [row for mark in marks for row in _iter_marked_faults(run.history, mark, run.nodes)]
     known = OBSERVATIONS.union(*([*mark.start, *mark.stop] for mark in run.test.marks))
     for operation in list_nemesis_operations(run.history):
         begun, ended = operation.begun, operation.completed or operation.begun
@@ -176,3 +174,25 @@ def _list_unrecognized_faults(run: StoredRun) -> list[FaultRow]:
             sentence = f"the operation {quote(begun.f)} was performed"
             rows.append(FaultRow(begun.time / 1e9, ended.time / 1e9, begun.f, sentence, begun.f))
     return rows
+
+
+def _iter_marked_faults(
+    history: History, mark: FaultChartStyleRecord, nodes: Sequence[str]
+) -> Iterator[FaultRow]:
+    """Yield a row for each start of `mark`. It lasts to a stop, the next start with its key, or the end."""
+    active: dict[int | str | None, tuple[float, str]] = {}
+
+    def build_row(start: float, effect: str, end: float) -> FaultRow:
+        label = f"{mark.name} ({effect})" if effect else mark.name
+        sentence = f"{label} lasted {format_duration(end - start)}"
+        return FaultRow(start, end, mark.name, sentence, label, mark.colour)
+
+    for operation in list_nemesis_operations(history):
+        is_start, key = operation.begun.f in mark.start, operation.fault.key
+        if is_start or operation.begun.f in mark.stop:
+            for ended in [*active] if key is None and not is_start else active.keys() & {key}:
+                yield build_row(*active.pop(ended), (operation.completed or operation.begun).time / 1e9)
+        if is_start:
+            value = operation.record if operation.completed else operation.begun.value
+            active[key] = operation.effect_ns / 1e9, describe_fault_effect(nodes, value)
+    yield from (build_row(*begun, series.get_duration_seconds(history)) for begun in active.values())

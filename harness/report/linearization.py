@@ -33,8 +33,9 @@ from splitbrain.harness.report.evidence import (
     TimelineRow,
     compute_row_label_width,
 )
+from splitbrain.harness.report.fault_table import FaultRow
 from splitbrain.harness.report.formatting import format_duration, format_value
-from splitbrain.harness.report.shades import FaultBand, LabelledFault, lay_out_fault_bands
+from splitbrain.harness.report.shades import FaultBand, lay_out_fault_bands
 from splitbrain.harness.verdict import Evidence
 
 OPERATIONS_MAX = 40
@@ -117,7 +118,7 @@ class LinearizationDiagram:
 
 
 def lay_out_diagram(
-    history: History | None, evidence: Evidence, faults: Sequence[LabelledFault] = ()
+    history: History | None, evidence: Evidence, faults: Sequence[FaultRow] = ()
 ) -> LinearizationDiagram | None:
     """Compute a diagram of how far the checker could linearize the operations in the evidence.
 
@@ -154,7 +155,7 @@ class _LinearizationLayout:
         self.timed = any(one.start or one.finish for one in self.operations)
         self.shown = self._select_operations_to_draw()
 
-    def build(self, faults: Sequence[LabelledFault]) -> LinearizationDiagram:
+    def build(self, faults: Sequence[FaultRow]) -> LinearizationDiagram:
         labels = {at: self._format_bar_label(at) for at in self.shown}
         x, dots, breaks, width = self._compute_horizontal_layout(labels)
         by_node = sorted(self.shown, key=lambda at: self.names[at])

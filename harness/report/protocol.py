@@ -7,10 +7,10 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from splitbrain.harness.history import History, Op
+from splitbrain.harness.report.fault_table import FaultRow
 from splitbrain.harness.report.findings import Finding
 from splitbrain.harness.report.formatting import format_value
 from splitbrain.harness.report.raft_rules import RULES
-from splitbrain.harness.report.shades import LabelledFault
 from splitbrain.harness.store import Results
 from splitbrain.harness.store.protocol_trace import ProtocolEvent
 from splitbrain.harness.verdict import Evidence
@@ -18,12 +18,14 @@ from splitbrain.harness.verdict import Evidence
 MESSAGES_MAX = 20_000
 """The maximum number of messages in a report; more would slow the page. The run's directory has them all."""
 EVIDENCE_MAX = 8
+_NEVER_SECONDS = 1e9
+"""The end of a fault that was not healed. JSON has no infinity."""
 
 
 def build_protocol_diagram_data(
     steps: Sequence[ProtocolEvent],
     nodes: Sequence[str],
-    faults: Iterable[LabelledFault],
+    faults: Iterable[FaultRow],
     results: Results | None,
     history: History | None,
     proof: Finding | None,
@@ -41,12 +43,7 @@ def build_protocol_diagram_data(
         "messages": _describe_traffic(steps, nodes, results) if messages else "",
         "evidence": _list_responses_in_evidence(evidence, history),
         "faults": [
-            {
-                "start": one.begin_ns / 1e9,
-                "end": _get_fault_end_seconds(one, history),
-                "colour": one.colour,
-                "text": one.text,
-            }
+            {"start": one.start, "end": min(one.end, _NEVER_SECONDS), "colour": one.colour, "text": one.label}
             for one in faults
         ],
         "broken": broken,
@@ -111,12 +108,6 @@ def _describe_response(op: Op) -> str:
 def _find_first_evidence(results: Results) -> Evidence | None:
     broken = (verdict for verdict in results.verdicts if verdict.valid in ("invalid", "allowed"))
     return next((one for verdict in broken for one in verdict.evidence if one.operations), None)
-
-
-def _get_fault_end_seconds(fault: LabelledFault, history: History | None) -> float:
-    """Return the time in seconds at which the fault ended, or 1e9 if it lasted to the end of the history."""
-    undone = history is not None and fault.end_ns < int(history.time[-1])
-    return fault.end_ns / 1e9 if undone else 1e9
 
 
 def _find_violation_time(

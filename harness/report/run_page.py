@@ -159,7 +159,6 @@ def _build_report_content(analysis: Analysis) -> tuple[dict[str, Any], dict[str,
         overview_chart,
         protocol,
         series,
-        shades,
     )
     from splitbrain.harness.report.findings import order_evidence
     from splitbrain.harness.report.overview import Overview
@@ -183,10 +182,10 @@ def _build_report_content(analysis: Analysis) -> tuple[dict[str, Any], dict[str,
         main = next((one.finding for one in analysis.explanations), None)
         shown["chart"] = overview_chart.lay_out_chart(overview, shown["pools"], main)
     pictures = []
-    lasted: list[shades.LabelledFault] = shown.pop("lasted", [])
+    faults = [row for row in overview.faults if not row.has_missed]
     for verdict, one in ordered:
-        drawn = evidence.lay_out_diagram(history, one, lasted) if history is not None else None
-        order = linearization.lay_out_diagram(history, one, lasted)
+        drawn = evidence.lay_out_diagram(history, one, faults) if history is not None else None
+        order = linearization.lay_out_diagram(history, one, faults)
         pictures.append((verdict, one, drawn, order, cycle.lay_out_diagram(history, one)))
     shown["pictures"] = pictures
     shown["explanations"] = analysis.explanations
@@ -209,7 +208,7 @@ def _build_report_content(analysis: Analysis) -> tuple[dict[str, Any], dict[str,
     data["nodes"] = {log.node: overview.topology.label(log.node) for log in found}
     if steps := account.list_protocol_events(run, found):
         data["protocol"] = protocol.build_protocol_diagram_data(
-            steps, run.nodes, lasted, run.results, history, findings[-1] if findings else None
+            steps, run.nodes, faults, run.results, history, findings[-1] if findings else None
         )
         data["protocol"]["datacenters"] = overview.topology.datacenters
         accused = findings[-1].nodes if findings else ()
@@ -226,20 +225,18 @@ def _build_history_content(
     Add the charts and operations to `data`, which the page's JavaScript reads, and return the variables for
     the HTML template. The operations of `proofs` and of the events `affected` are marked as offending.
     """
-    from splitbrain.harness.report import charts, member_views, operation_list, script_steps, series, shades
+    from splitbrain.harness.report import charts, member_views, operation_list, script_steps, series
     from splitbrain.harness.report.evidence import list_operation_indices
     from splitbrain.harness.report.usage import assign_usage_colours, read_usage
 
     run = overview.run
     assert run.history is not None
     history, nodes = run.history, run.nodes
-    marks = run.test.marks if run.test is not None else []
     hosts = [*dict.fromkeys([*nodes, *(run.test.roles.requests_to if run.test else ())])]
     row, rows = operation_list.assign_rows(history, run.test.concurrency if run.test else 0, hosts)
     start, end = operation_list.measure_operations(history)
     cited = [*affected, *(event for proof in proofs for event in proof.operations)]
     offending = list_operation_indices(history, Evidence(summary="", operations=cited))
-    faults = series.extract_fault_intervals(history, marks, nodes)
     pools = member_views.list_pools(history, overview.topology, proofs)
     answers = series.extract_datacenter_intervals(history)
     offsets = series.extract_clock_offsets(history)
@@ -267,7 +264,6 @@ def _build_history_content(
     ok, fail = (int((history.operations.outcome == code).sum()) for code in (OK, FAIL))
     return {
         "steps": script_steps.list_script_steps(run),
-        "lasted": shades.label_faults(faults, marks),
         "operations": len(row),
         "events": len(history),
         "ended": {"ok": ok, "fail": fail, "info": len(row) - ok - fail},

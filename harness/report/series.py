@@ -1,4 +1,4 @@
-"""Extracts periods from a history: those of faults, of members' statuses and of serving datacenters.
+"""Extracts periods from a history: those of members' statuses and of serving datacenters.
 
 All times are seconds since the run began.
 """
@@ -12,11 +12,8 @@ from typing import NamedTuple
 
 import numpy as np
 
-from splitbrain.harness.faults.operations import CHECK_OFFSETS, list_nemesis_operations
-from splitbrain.harness.faults.timeline import list_injected_faults
+from splitbrain.harness.faults.operations import CHECK_OFFSETS
 from splitbrain.harness.history import History
-from splitbrain.harness.report.formatting import describe_fault_effect
-from splitbrain.harness.store import FaultChartStyleRecord
 
 OBSERVERS_MAX = 12
 """In a cluster larger than this, each node gets one membership row, with the worst status that was
@@ -49,17 +46,6 @@ OTHER_STATUS = Category("another status", "var(--other)")
 
 
 @dataclass(frozen=True, slots=True)
-class FaultInterval:
-    """An interval during which one fault was active."""
-
-    mark: int
-    """Index into the test's marks."""
-    start: float
-    end: float
-    text: str
-
-
-@dataclass(frozen=True, slots=True)
 class ObservedStatusInterval:
     """An interval during which the node `observer` kept reporting the same `status` for `target`."""
 
@@ -73,44 +59,6 @@ class ObservedStatusInterval:
 def get_duration_seconds(history: History) -> float:
     """Return the time of the history's last event, in seconds."""
     return float(history.time[-1]) / 1e9 if len(history) else 0.0
-
-
-def extract_fault_intervals(
-    history: History, marks: Sequence[FaultChartStyleRecord], nodes: Sequence[str]
-) -> list[FaultInterval]:
-    """Return the interval during which each fault was active, sorted by start.
-
-    `marks` names the operations that start and stop each type of fault. An interval begins when the fault
-    takes effect. It ends when the fault is stopped, when a start with its key replaces it, or when the
-    run ends.
-    """
-    found: list[FaultInterval] = []
-    missed = {
-        one.start
-        for one in list_injected_faults(history)
-        # An operator action that no node completed may still have been partly done.
-        if not (one.kind_definition.operator_action or one.record.has_taken_effect)
-    }
-    for number, mark in enumerate(marks):
-        active: dict[int | str | None, tuple[float, str]] = {}
-        for operation in list_nemesis_operations(history):
-            f, key = operation.begun.f, operation.fault.key
-            if f not in mark.start and f not in mark.stop:
-                continue
-            at = (operation.completed or operation.begun).time / 1e9
-            for ended in [*active] if key is None and f not in mark.start else active.keys() & {key}:
-                since, text = active.pop(ended)
-                found.append(FaultInterval(number, since, at, text))
-            if f in mark.start:
-                text = describe_fault_effect(
-                    nodes, operation.record if operation.completed else operation.begun.value
-                )
-                if operation in missed:
-                    text = f"no effect ({text})" if text else "no effect"
-                active[key] = operation.effect_ns / 1e9, text
-        end = get_duration_seconds(history)
-        found += [FaultInterval(number, since, end, text) for since, text in active.values()]
-    return sorted(found, key=lambda fault: fault.start)
 
 
 Offsets = Mapping[str, tuple[list[float], list[float]]]

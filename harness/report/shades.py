@@ -11,19 +11,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from splitbrain.harness.report.series import FaultInterval
-from splitbrain.harness.store import FaultChartStyleRecord
-
-
-@dataclass(frozen=True, slots=True)
-class LabelledFault:
-    """A fault's interval, colour and label, shared by all diagrams of a run."""
-
-    begin_ns: int
-    end_ns: int
-    colour: str
-    text: str
-    """The label, such as "partition: n1 n2 | n3 n4 n5"."""
+from splitbrain.harness.report.fault_table import FaultRow
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,47 +24,27 @@ class FaultBand:
     text: str
 
 
-def label_faults(
-    faults: Iterable[FaultInterval], marks: Sequence[FaultChartStyleRecord]
-) -> list[LabelledFault]:
-    return [
-        LabelledFault(
-            round(one.start * 1e9),
-            round(one.end * 1e9),
-            marks[one.mark].colour,
-            f"{marks[one.mark].name}: {one.text}" if one.text else marks[one.mark].name,
-        )
-        for one in faults
-    ]
-
-
 def lay_out_fault_bands(
-    events: Iterable[tuple[int, float]], width: float, faults: Iterable[LabelledFault]
+    events: Iterable[tuple[int, float]], width: float, faults: Sequence[FaultRow]
 ) -> list[FaultBand]:
     """Return the shaded bands that show faults in a diagram. Faults outside the diagram are left out.
 
-    `events` has the (time, x coordinate) of each event in the diagram, and is used to convert times to
-    pixels.
+    `events` has the time in nanoseconds and the x coordinate of each event in the diagram.
     """
     ordered = sorted(events)
-    times = [time for time, _ in ordered]
-
-    faults = list(faults)
-    edges: defaultdict[int, list[int]] = defaultdict(list)
-    for at in sorted({at for one in faults for at in (one.begin_ns, one.end_ns)}):
+    times = [time / 1e9 for time, _ in ordered]
+    edges: defaultdict[int, list[float]] = defaultdict(list)
+    for at in sorted({at for one in faults for at in (one.start, one.end)}):
         edges[bisect_left(times, at)].append(at)
 
-    def time_to_x(at: int) -> float:
+    def time_to_x(at: float) -> float:
         after = bisect_left(times, at)
         if after in (0, len(times)):
             return width if after else 0.0
         left, right = ordered[after - 1][1], ordered[after][1]
         return left + (right - left) * (bisect_left(edges[after], at) + 1) / (len(edges[after]) + 1)
 
-    found = [
-        FaultBand(
-            time_to_x(one.begin_ns), time_to_x(one.end_ns) - time_to_x(one.begin_ns), one.colour, one.text
-        )
-        for one in faults
+    placed = ((time_to_x(one.start), time_to_x(one.end), one) for one in faults)
+    return [
+        FaultBand(left, right - left, one.colour, one.label) for left, right, one in placed if left < right
     ]
-    return [one for one in found if one.width > 0]

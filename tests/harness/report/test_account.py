@@ -1,6 +1,7 @@
 """The account of a run: who led since when, who served during a fault, and who served again after it."""
 
 import math
+import re
 
 import pytest
 from msgspec.structs import replace
@@ -145,6 +146,16 @@ def test_a_node_that_was_deposed_while_it_was_looked_up_is_not_killed_as_the_lea
     run.act(5, "stop-kill", {"nodes": ["n1"]})
     [(sentence, words)] = follow(run, [lead(0, "n1", 2), lead(2.9, "n2", 3)])[1]
     assert sentence.startswith("n1 was killed") and words == "n2 stayed leader"
+
+
+def test_a_proof_is_shaded_with_the_faults_of_the_table_that_took_effect(run):
+    run.inject("syscall", 1, 2, {"fired": {}, "missed": ["n1"]}, nodes=["n1"])
+    run.inject("kill", 3, 4, nodes=["n3"])
+    run.read_stale_value(5, "n2")
+    missed, kill = list_rows(run)
+    page = report.write(run.directory).read_text()
+    assert missed.has_missed
+    assert {*re.findall(r'<rect class="shade"[^>]*><title>(.*?)</title>', page)} == {kill.label}
 
 
 def test_the_answers_to_a_scripted_test_name_the_leader_and_its_calls_are_listed(run):

@@ -17,8 +17,9 @@ from splitbrain.harness.report import explanation, formatting, run_files, run_lo
 from splitbrain.harness.report.account import build_account
 from splitbrain.harness.report.explanation import build_explanations, list_findings
 from splitbrain.harness.report.fault_spans import list_fault_spans
+from splitbrain.harness.report.fault_table import FaultRow
 from splitbrain.harness.report.outages import name_fault
-from splitbrain.harness.report.shades import LabelledFault, lay_out_fault_bands
+from splitbrain.harness.report.shades import lay_out_fault_bands
 from splitbrain.harness.store import ProblemRecord, protocol_trace
 from splitbrain.harness.store.anomalies import relabel_stale_compare_and_set
 from splitbrain.harness.suite.run import explain_failure
@@ -417,8 +418,8 @@ def test_a_simulated_run_has_its_logs_aligned_by_its_trace(story: Story) -> None
 
 
 def test_faults_between_two_events_of_a_diagram_are_drawn_in_their_order() -> None:
-    faults = [LabelledFault(10, 20, "", "kill"), LabelledFault(30, 40, "", "pause")]
-    kill, pause = lay_out_fault_bands([(0, 100.0), (50, 200.0)], 300.0, faults)
+    faults = [FaultRow(10, 20, "kill", "", ""), FaultRow(30, 40, "pause", "", "")]
+    kill, pause = lay_out_fault_bands([(0, 100.0), (50 * 10**9, 200.0)], 300.0, faults)
     assert 100 < kill.x < kill.x + kill.width < pause.x < pause.x + pause.width < 200
 
 

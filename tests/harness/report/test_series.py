@@ -2,18 +2,24 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Any
 
 import numpy as np
+from msgspec.structs import replace
 
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.report import charts, operation_list, series
+from splitbrain.harness.report.account import build_account
 from splitbrain.harness.report.fault_table import FaultRow
+from splitbrain.harness.report.run_files import StoredRun
 from splitbrain.harness.store import FaultChartStyleRecord
+from tests.support.synthetic_runs import SyntheticRun
 
 S = 1_000_000_000
 NODES = ("n1", "n2", "n3")
-MARKS = [FaultChartStyleRecord(name="kill", start=["start-kill"], stop=["stop-kill"], colour="#c44e52")]
+MARKS = [FaultChartStyleRecord(name="jam", start=["jam"], stop=["unjam"], colour="#c44e52")]
+"""The faults of a user's nemesis, which only their marks describe."""
 
 
 def history(*rows: tuple[float, str, int | str, str, Any, str | None]) -> History:
@@ -30,6 +36,12 @@ def nemesis(*rows: tuple[float, str, Any]) -> History:
     return history(*((at, "info", "nemesis", f, value, None) for at, f, value in rows))
 
 
+def list_faults(recorded: History) -> list[tuple[float, float, str]]:
+    test = replace(SyntheticRun(10, len(NODES)).test, marks=MARKS)
+    rows = build_account(StoredRun(Path(), test, recorded, None, (), ()), ()).faults
+    return [(row.start, row.end, row.label) for row in rows]
+
+
 def sample(
     at: float, observer: int, seen: dict[str, str] | None
 ) -> list[tuple[float, str, int, str, Any, str]]:
@@ -40,35 +52,27 @@ def sample(
 
 def test_a_fault_lasts_from_the_completion_of_its_start_to_that_of_its_stop() -> None:
     recorded = nemesis(
-        (1.0, "start-kill", "one"), (1.5, "start-kill", {"nodes": ["n1"]}),
-        (4.0, "stop-kill", None), (4.5, "stop-kill", {"nodes": ["n1"]}),
+        (1.0, "jam", "one"), (1.5, "jam", {"nodes": ["n1"]}),
+        (4.0, "unjam", None), (4.5, "unjam", {"nodes": ["n1"]}),
     )  # fmt: skip
-    assert series.extract_fault_intervals(recorded, MARKS, NODES) == [series.FaultInterval(0, 1.5, 4.5, "n1")]
+    assert list_faults(recorded) == [(1.5, 4.5, "jam (n1)")]
 
 
 def test_a_fault_that_takes_a_while_is_drawn_from_when_it_had_found_whom_it_hits() -> None:
     recorded = nemesis(
-        (1.0, "start-kill", "one"), (5.0, "start-kill", {"nodes": ["n1"], "waited": 0.5}),
-        (6.0, "stop-kill", None), (6.5, "stop-kill", {"nodes": ["n1"]}),
+        (1.0, "jam", "one"), (5.0, "jam", {"nodes": ["n1"], "waited": 0.5}),
+        (6.0, "unjam", None), (6.5, "unjam", {"nodes": ["n1"]}),
     )  # fmt: skip
-    assert [(fault.start, fault.end) for fault in series.extract_fault_intervals(recorded, MARKS, NODES)] == [
-        (1.5, 6.5)
-    ]
+    assert list_faults(recorded) == [(1.5, 6.5, "jam (n1)")]
 
 
 def test_a_second_fault_before_the_stop_begins_a_stretch_of_its_own() -> None:
     recorded = nemesis(
-        (1.0, "start-kill", "one"), (1.0, "start-kill", {"nodes": ["n1"]}),
-        (2.0, "start-kill", "one"), (2.0, "start-kill", {"nodes": ["n2"]}),
-        (4.0, "stop-kill", None), (4.0, "stop-kill", {"nodes": ["n1", "n2"]}),
+        (1.0, "jam", "one"), (1.0, "jam", {"nodes": ["n1"]}),
+        (2.0, "jam", "one"), (2.0, "jam", {"nodes": ["n2"]}),
+        (4.0, "unjam", None), (4.0, "unjam", {"nodes": ["n1", "n2"]}),
     )  # fmt: skip
-    assert [
-        (fault.start, fault.end, fault.text)
-        for fault in series.extract_fault_intervals(recorded, MARKS, NODES)
-    ] == [
-        (1.0, 2.0, "n1"),
-        (2.0, 4.0, "n2"),
-    ]
+    assert list_faults(recorded) == [(1.0, 2.0, "jam (n1)"), (2.0, 4.0, "jam (n2)")]
 
 
 def test_overlapping_faults_of_one_kind_get_rows_of_their_own() -> None:
@@ -80,12 +84,8 @@ def test_overlapping_faults_of_one_kind_get_rows_of_their_own() -> None:
 
 
 def test_a_fault_that_nobody_ended_lasts_to_the_end() -> None:
-    recorded = nemesis(
-        (1.0, "start-kill", "one"), (1.5, "start-kill", {"nodes": ["n1"]}), (9.0, "other", None)
-    )
-    assert [(fault.start, fault.end) for fault in series.extract_fault_intervals(recorded, MARKS, NODES)] == [
-        (1.5, 9.0)
-    ]
+    recorded = nemesis((1.0, "jam", "one"), (1.5, "jam", {"nodes": ["n1"]}), (9.0, "other", None))
+    assert list_faults(recorded) == [(1.5, 9.0, "jam (n1)"), (9.0, 9.0, "other")]
 
 
 def test_an_opinion_lasts_until_the_next_sample_that_differs() -> None:
@@ -167,17 +167,3 @@ def test_overlapping_operations_of_one_thread_get_rows_of_their_own() -> None:
         (2, "ok", 0, "read", 1, "n1"), (3, "invoke", 4, "read", None, "n1"),
     )  # fmt: skip
     assert operation_list.assign_rows(recorded, 2, NODES) == ([0, 1, 0], ["n1", "n1"])
-
-
-def test_a_fault_that_never_fired_is_labelled_so() -> None:
-    recorded = nemesis(
-        (1.0, "start-syscall", None), (1.0, "start-syscall", {"nodes": ["n1"]}),
-        (2.0, "stop-syscall", None), (2.0, "stop-syscall", {"fired": {}, "missed": ["n1"]}),
-        (3.0, "start-syscall", None), (3.0, "start-syscall", {"nodes": ["n2"]}),
-        (4.0, "stop-syscall", None), (4.0, "stop-syscall", {"fired": {"n2": {"after": 0.5}}}),
-    )  # fmt: skip
-    marks = [
-        FaultChartStyleRecord(name="syscall", start=["start-syscall"], stop=["stop-syscall"], colour="#000")
-    ]
-    intervals = series.extract_fault_intervals(recorded, marks, NODES)
-    assert [one.text for one in intervals] == ["no effect (n1)", "n2"]
