@@ -51,9 +51,9 @@ from splitbrain.harness.kept.needs import format_needs
 from splitbrain.harness.limits import LimitExceeded
 from splitbrain.harness.options import WrongOption
 from splitbrain.harness.records.failure_kinds import format_title
-from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.secrecy import note_secrets
 from splitbrain.harness.store import redaction
+from splitbrain.harness.terminal import pluralize
 from splitbrain.harness.trust import search_path
 
 _SECONDS_PER_RUN = 10

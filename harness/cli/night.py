@@ -254,7 +254,7 @@ def _check_night_is_trusted(writer: NightRecordWriter) -> None:
 def _run_night(
     scheduler: Scheduler, writer: NightRecordWriter, root: Path, run_hunts: Callable[[], None]
 ) -> None:
-    from splitbrain.harness.report.formatting import pluralize
+    from splitbrain.harness.terminal import pluralize
 
     entries = scheduler.record.entries
     planned = f"{pluralize(len(entries), 'run')} planned" if entries else "Only hunts planned"

@@ -58,7 +58,6 @@ from splitbrain.harness.records.failure_kinds import format_title
 from splitbrain.harness.records.run import FailureRecord
 from splitbrain.harness.records.spec import BaseSpec
 from splitbrain.harness.report.embedded_run import is_restored
-from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.report.responses import format_response_lines
 from splitbrain.harness.results import write_results_and_report
 from splitbrain.harness.run.checking import pick_most_severe_outcome
@@ -73,6 +72,7 @@ from splitbrain.harness.store.upgrade.failure_names import (
     map_symptom_names,
     translate_name,
 )
+from splitbrain.harness.terminal import pluralize
 from splitbrain.harness.trust import search_path
 from splitbrain.harness.verdict import LATE
 from splitbrain.harness.worlds.catalogue import get_world_traits

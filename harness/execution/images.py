@@ -39,7 +39,6 @@ from splitbrain.harness.portable import read_runnable_record
 from splitbrain.harness.records.failure_kinds import format_title
 from splitbrain.harness.records.run import UNCONFIRMED
 from splitbrain.harness.records.standings import Standing
-from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.report.image_coverage import describe_image_coverage
 from splitbrain.harness.results import write_results_and_report
 from splitbrain.harness.run.disk_limits import UNSEEN_SYNCS
@@ -57,7 +56,7 @@ from splitbrain.harness.store.run_directory import CRASH_IMAGE, LOCK, UNCONFIRME
 from splitbrain.harness.store.setup_record import SetupRecord
 from splitbrain.harness.store.signatures import list_keys, split_by_symptom
 from splitbrain.harness.store.unfinished import IMAGE_SCRATCH, build_unfinished_problem, remove_scratch_files
-from splitbrain.harness.terminal import make_printable
+from splitbrain.harness.terminal import make_printable, pluralize
 from splitbrain.harness.verdict import Verdict
 from splitbrain.harness.workers import capacity
 from splitbrain.harness.workers.expectation import is_worker

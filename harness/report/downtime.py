@@ -19,8 +19,9 @@ from splitbrain.harness.report import outages
 from splitbrain.harness.report.fault_service import Side
 from splitbrain.harness.report.fault_spans import FaultSpan
 from splitbrain.harness.report.fault_table import FaultRow
-from splitbrain.harness.report.formatting import format_duration, pluralize
+from splitbrain.harness.report.formatting import format_duration
 from splitbrain.harness.store import Results
+from splitbrain.harness.terminal import pluralize
 
 _SECONDS_MIN = 1.0
 _HEALED_SECONDS_MIN = 3.0

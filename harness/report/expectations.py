@@ -8,11 +8,12 @@ from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.faults.kinds.narration import join_words
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.records.spec import IDLE
-from splitbrain.harness.report.formatting import has_script_failed, pluralize
+from splitbrain.harness.report.formatting import has_script_failed
 from splitbrain.harness.report.outage_evidence import find_outage_evidence
 from splitbrain.harness.report.raft_rules import RULES
 from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.store.signatures import list_keys
+from splitbrain.harness.terminal import pluralize
 
 
 def is_unsupported(completion: Op) -> bool:

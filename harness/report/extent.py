@@ -8,12 +8,13 @@ from splitbrain.harness.faults.kinds.narration import join_words
 from splitbrain.harness.history import History
 from splitbrain.harness.records.failure_kinds import CRASH, format_title, get_kind
 from splitbrain.harness.report.findings import FAILED_CHECK, Finding
-from splitbrain.harness.report.formatting import format_duration, format_seconds, pluralize
+from splitbrain.harness.report.formatting import format_duration, format_seconds
 from splitbrain.harness.report.member_views import PoolViews
 from splitbrain.harness.report.story import Analysis
 from splitbrain.harness.store import Results
 from splitbrain.harness.store.anomalies import ClassifiedAnomaly, list_deciding_problems, rank_anomalies
 from splitbrain.harness.store.signatures import list_keys
+from splitbrain.harness.terminal import pluralize
 
 
 def describe_extent(analysis: Analysis, pools: Sequence[PoolViews], summary: str) -> str:

@@ -23,12 +23,12 @@ from splitbrain.harness.report.formatting import (
     format_fault_name,
     format_leaders,
     get_fault_statistics,
-    pluralize,
 )
 from splitbrain.harness.report.leader_sentences import describe_leaders_during
 from splitbrain.harness.report.leaders import Leaders
 from splitbrain.harness.report.run_files import StoredRun
 from splitbrain.harness.store import FaultChartStyleRecord
+from splitbrain.harness.terminal import pluralize
 
 _DEFAULT_COLOUR = "#8a8a8a"
 _LATE_SECONDS_MIN = 1.0

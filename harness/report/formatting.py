@@ -10,7 +10,6 @@ from datetime import datetime
 from typing import Any, Literal, get_args
 
 from splitbrain.harness.faults.kinds import FaultRecord, decode_record
-from splitbrain.harness.faults.wording import describe_partition as describe_partition
 from splitbrain.harness.faults.wording import format_duration as format_duration
 from splitbrain.harness.faults.wording import format_nodes
 from splitbrain.harness.faults.wording import format_seconds as format_seconds
@@ -23,8 +22,7 @@ from splitbrain.harness.store.anomalies import (
 )
 from splitbrain.harness.store.failures import list_all_failures, list_problem_failures
 from splitbrain.harness.store.signatures import list_red_failures
-from splitbrain.harness.terminal import pluralize as pluralize
-from splitbrain.harness.terminal import start_sentence
+from splitbrain.harness.terminal import pluralize, start_sentence
 from splitbrain.harness.verdict import Excuse, Verdict
 
 Tone = Literal["good", "bad", "doubt", "kept"]

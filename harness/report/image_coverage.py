@@ -5,8 +5,8 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 
-from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.store.night import ImageStatistics
+from splitbrain.harness.terminal import pluralize
 
 
 def list_untried_places(searches: Sequence[ImageStatistics]) -> set[int]:

@@ -24,7 +24,7 @@ from splitbrain.harness.records.failure_kinds import format_title, is_key
 from splitbrain.harness.records.node_files import FIXED_HOMES_PATH
 from splitbrain.harness.report import pages, run_files
 from splitbrain.harness.report.expectations import describe_load
-from splitbrain.harness.report.formatting import format_seconds, pluralize
+from splitbrain.harness.report.formatting import format_seconds
 from splitbrain.harness.report.issue_files import FILE as FILE
 from splitbrain.harness.report.issue_files import map_issue_paths
 from splitbrain.harness.report.key_log_lines import LINE_LENGTH_MAX, choose_key_lines
@@ -50,6 +50,7 @@ from splitbrain.harness.store.setup_record import NodeSetup, SetupRecord
 from splitbrain.harness.store.software_versions import CHECKOUT
 from splitbrain.harness.store.upgrade.failure_names import list_matching_keys
 from splitbrain.harness.store.variants import read_variants, write_variants
+from splitbrain.harness.terminal import pluralize
 from splitbrain.harness.verdict import ADVICE
 
 _LENGTH_MAX = 55_000

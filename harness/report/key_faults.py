@@ -21,9 +21,9 @@ from typing import NamedTuple
 from splitbrain.harness.faults.kinds import get_fault_kind
 from splitbrain.harness.report.fault_spans import FaultSpan
 from splitbrain.harness.report.findings import Finding
-from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.store.calls import Call
 from splitbrain.harness.store.repeats import Repeats
+from splitbrain.harness.terminal import pluralize
 
 FAULTS_MAX = 4
 _REPEATED_FAULTS_MAX = 6

@@ -9,10 +9,11 @@ from itertools import groupby
 
 from splitbrain.harness.records.leadership import LeadershipRecord
 from splitbrain.harness.report.fault_spans import FaultSpan
-from splitbrain.harness.report.formatting import format_duration, format_seconds, pluralize
+from splitbrain.harness.report.formatting import format_duration, format_seconds
 from splitbrain.harness.report.leaders import LeaderPeriod, Leaders
 from splitbrain.harness.report.logs import Log
 from splitbrain.harness.store.protocol_trace import ProtocolEvent
+from splitbrain.harness.terminal import pluralize
 
 _GROUPS_MAX = 5
 _CHANGES_MAX = 3

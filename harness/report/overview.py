@@ -21,7 +21,7 @@ from splitbrain.harness.report import run_files, run_logs
 from splitbrain.harness.report.account import RunAccount, build_account
 from splitbrain.harness.report.downtime import describe_downtime, describe_downtime_after_heals
 from splitbrain.harness.report.fault_table import FaultRow, count_faults
-from splitbrain.harness.report.formatting import add_availability, build_headline, format_duration, pluralize
+from splitbrain.harness.report.formatting import add_availability, build_headline, format_duration
 from splitbrain.harness.report.logs import Log
 from splitbrain.harness.report.outage_story import may_be_outage
 from splitbrain.harness.report.run_files import StoredRun
@@ -29,7 +29,7 @@ from splitbrain.harness.report.story import analyze
 from splitbrain.harness.report.unfinished import describe_interrupted_wait
 from splitbrain.harness.store import FAILED, Results, StoreError, read_test_record
 from splitbrain.harness.store.anomalies import rank_anomalies
-from splitbrain.harness.terminal import make_printable
+from splitbrain.harness.terminal import make_printable, pluralize
 
 _STATUSES = {"valid": "promise kept", "allowed": "promise, with an allowed exception"}
 _REJECTIONS = {

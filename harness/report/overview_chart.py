@@ -25,10 +25,11 @@ from splitbrain.harness.history import FAIL, INFO, OK, History
 from splitbrain.harness.report import charts, series
 from splitbrain.harness.report.fault_table import FaultRow
 from splitbrain.harness.report.findings import Finding
-from splitbrain.harness.report.formatting import format_outcome, pluralize
+from splitbrain.harness.report.formatting import format_outcome
 from splitbrain.harness.report.member_views import MEMBERS, WAN_MEMBERS, PoolViews
 from splitbrain.harness.report.overview import Overview
 from splitbrain.harness.report.series import Category, ObservedStatusInterval
+from splitbrain.harness.terminal import pluralize
 
 Floats = NDArray[np.float64]
 

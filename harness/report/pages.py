@@ -16,7 +16,7 @@ from splitbrain.harness.report import formatting
 from splitbrain.harness.report.markdown import CODE_SPAN
 from splitbrain.harness.store import ownership, paths
 from splitbrain.harness.store.anomalies import relabel_stale_compare_and_set
-from splitbrain.harness.terminal import make_lines_printable
+from splitbrain.harness.terminal import make_lines_printable, pluralize
 
 if TYPE_CHECKING:
     from jinja2 import Environment
@@ -123,6 +123,7 @@ def _get_template_environment(directory: Path) -> Environment:
         "named": formatting.OUTCOME_NAMES.__getitem__,
         "unbroken": lambda text: re.sub(r"(?<=\d) (?=s\b)", "\N{NO-BREAK SPACE}", text),
         "code_spans": CODE_SPAN.split,
+        "pluralize": pluralize,
         "count": lambda number: f"{number:,}",
     }
     return environment

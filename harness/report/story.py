@@ -22,7 +22,7 @@ from splitbrain.harness.report.expectations import describe_expectation
 from splitbrain.harness.report.explanation import Explanation
 from splitbrain.harness.report.fault_spans import FaultSpan
 from splitbrain.harness.report.findings import Finding
-from splitbrain.harness.report.formatting import build_headline, format_seconds, pluralize
+from splitbrain.harness.report.formatting import build_headline, format_seconds
 from splitbrain.harness.report.key_faults import choose_key_faults, get_fault_time, has_refused
 from splitbrain.harness.report.leader_sentences import describe_succession
 from splitbrain.harness.report.leaders import LEADER, Leaders
@@ -34,7 +34,7 @@ from splitbrain.harness.store import FAILED, ProblemRecord, Results
 from splitbrain.harness.store.anomalies import list_deciding_problems, rank_anomalies
 from splitbrain.harness.store.calls import Call
 from splitbrain.harness.store.signatures import choose_title, list_keys
-from splitbrain.harness.terminal import make_printable
+from splitbrain.harness.terminal import make_printable, pluralize
 from splitbrain.harness.verdict import ADVICE
 
 _THIRD_PARTY_REMEDY = re.compile(r"If \S+ is another project's program, .*")

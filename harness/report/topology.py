@@ -6,8 +6,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from splitbrain.harness.faults.kinds.narration import join_words
-from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.report.run_files import StoredRun
+from splitbrain.harness.terminal import pluralize
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,8 +7,8 @@ from collections.abc import Callable
 from splitbrain.harness import limits
 from splitbrain.harness.campaigns.index import hunt as result
 from splitbrain.harness.campaigns.index.failures import format_duration
-from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.store.night import NightRecord, read_plan
+from splitbrain.harness.terminal import pluralize
 
 _SILENCE_SECONDS = 60.0
 

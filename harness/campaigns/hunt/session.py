@@ -33,12 +33,12 @@ from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.execution.warmup import CheckerWarmUpProcess
 from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.options import stored
-from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.report.issue import write_issue
 from splitbrain.harness.report.issue_files import find_issue
 from splitbrain.harness.store.checklist import Mode
 from splitbrain.harness.store.fallback import format_fallback_notices
 from splitbrain.harness.store.night import OUT_OF_TIME, HuntRecord, NightRecord, NightRecordWriter, PlanRecord
+from splitbrain.harness.terminal import pluralize
 from splitbrain.harness.workers.local import LocalPool
 from splitbrain.harness.workers.pool import WorkerPool
 

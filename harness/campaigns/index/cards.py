@@ -17,11 +17,12 @@ from splitbrain.harness.campaigns.index.stories import read_story_lines
 from splitbrain.harness.campaigns.index.suggestions import SuggestedCommand, suggest, suggest_reruns
 from splitbrain.harness.campaigns.index.view import NightView
 from splitbrain.harness.records.failure_kinds import format_title
-from splitbrain.harness.report.formatting import OUTCOME_NAMES, pluralize
+from splitbrain.harness.report.formatting import OUTCOME_NAMES
 from splitbrain.harness.report.trust_advice import TRUST_ADVICE
 from splitbrain.harness.store.commands import shorten_path
 from splitbrain.harness.store.kept_tally import KeptTally
 from splitbrain.harness.store.run_directory import UNCONFIRMED_IMAGE
+from splitbrain.harness.terminal import pluralize
 
 FIXED, NO_VERDICT, NOT_SEEN = "Fixed", "No verdict", "Not seen this time"
 SEEN_BEFORE, EARLIER = "Seen before", "Failed earlier"

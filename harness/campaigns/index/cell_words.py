@@ -11,8 +11,8 @@ from __future__ import annotations
 
 from splitbrain.harness.faults.kinds.narration import join_words
 from splitbrain.harness.records.failure_kinds import CRASH, LOST_WRITE, NOT_RECOVERED, format_title
-from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.store.impact import Damage, Disruption, Impact
+from splitbrain.harness.terminal import pluralize
 
 _FEW = 5
 """Up to this many disturbed requests are counted, and not timed."""

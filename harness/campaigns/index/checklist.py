@@ -15,10 +15,11 @@ from splitbrain.harness.faults.kinds.narration import join_words
 from splitbrain.harness.judge.cells import CellStatus, judge_cell
 from splitbrain.harness.judge.doubts import SATURATION
 from splitbrain.harness.records.failure_kinds import NOT_RECOVERED
-from splitbrain.harness.report.formatting import Tone, pluralize
+from splitbrain.harness.report.formatting import Tone
 from splitbrain.harness.store.checklist import FAILOVER_PREFIX, Cell, PlannedCell
 from splitbrain.harness.store.impact import Damage, Impact
 from splitbrain.harness.store.night import EntryRecord, NightRecord, RunRecord
+from splitbrain.harness.terminal import pluralize
 
 Status = Literal["passed", "finding", "failed", "known", "no verdict", "not tested", "not tried"]
 

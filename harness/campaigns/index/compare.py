@@ -22,6 +22,7 @@ from splitbrain.harness.store import FAILED
 from splitbrain.harness.store.fallback import format_fallback_notices
 from splitbrain.harness.store.redaction import hide_in_record
 from splitbrain.harness.store.secret_index import load_secrets
+from splitbrain.harness.terminal import pluralize
 
 REPORTED_FACTOR = 1.2
 """The factor by which a metric must differ to be reported."""
@@ -115,7 +116,7 @@ def format_differences(before: ComparedRuns, after: ComparedRuns) -> Iterator[st
 
 
 def _describe_compared_runs(one: ComparedRuns) -> str:
-    return f"{one.name} ({words.pluralize(len(one.runs), 'run')})"
+    return f"{one.name} ({pluralize(len(one.runs), 'run')})"
 
 
 _Runs = Mapping[tuple[str, ...], Sequence[RunSummary]]

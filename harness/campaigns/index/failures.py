@@ -22,7 +22,6 @@ from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.records.standings import Standing
 from splitbrain.harness.records.system_files import is_system_file
 from splitbrain.harness.records.world_traits import get_built_in_traits
-from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.store import FAILED, KEPT
 from splitbrain.harness.store.commands import format_short_command, shorten_path
 from splitbrain.harness.store.night import (
@@ -38,6 +37,7 @@ from splitbrain.harness.store.redaction import HIDDEN
 from splitbrain.harness.store.repeats import SEED, ControlResult, Repeats
 from splitbrain.harness.store.run_directory import CRASH_IMAGE
 from splitbrain.harness.store.signatures import choose_title
+from splitbrain.harness.terminal import pluralize
 
 _EXPECTED_FAILURES = 3
 """A suggested replay has time for so many failures at the measured rate, so that its pass is evidence."""

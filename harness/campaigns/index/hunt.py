@@ -44,7 +44,7 @@ from splitbrain.harness.judge.hunts import (
 )
 from splitbrain.harness.records.failure_kinds import format_title
 from splitbrain.harness.records.standings import Standing
-from splitbrain.harness.report.formatting import OUTCOME_NAMES, pluralize
+from splitbrain.harness.report.formatting import OUTCOME_NAMES
 from splitbrain.harness.report.image_coverage import describe_image_coverage
 from splitbrain.harness.store import FAILED, KEPT, Outcome
 from splitbrain.harness.store.kept_tally import KeptTally, tally_kept_failures
@@ -59,6 +59,7 @@ from splitbrain.harness.store.night import (
     read_plan,
 )
 from splitbrain.harness.store.signatures import choose_title
+from splitbrain.harness.terminal import pluralize
 
 _LATE_CHECKS = "Checks whose work was late, not lost (set `within`)"
 _MISSED = "Drawn, but never took effect"

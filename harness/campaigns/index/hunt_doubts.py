@@ -10,9 +10,9 @@ from typing import NamedTuple
 from splitbrain.harness.campaigns.index import terminal
 from splitbrain.harness.campaigns.index.failures import describe_run_without_verdict
 from splitbrain.harness.judge.hunts import HuntJudgement, NeverPassed
-from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.store.night import RunRecord
 from splitbrain.harness.store.run_directory import UNCONFIRMED_IMAGE
+from splitbrain.harness.terminal import pluralize
 
 NOT_RETURNED = "No request was served after the fault."
 

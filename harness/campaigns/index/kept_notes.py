@@ -7,8 +7,8 @@ import shlex
 from splitbrain.harness.kept.extent import describe_extent
 from splitbrain.harness.kept.needs import format_needs
 from splitbrain.harness.kept.proof import count_required_runs
-from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.store.kept_tally import KeptTally
+from splitbrain.harness.terminal import pluralize
 
 
 def has_stopped_failing(tally: KeptTally) -> bool:

@@ -15,10 +15,10 @@ from splitbrain.harness.campaigns.index.problems import list_cause_standings, ra
 from splitbrain.harness.kept.matching import describe_other_needs, find_entry_with_other_needs
 from splitbrain.harness.records.failure_kinds import format_title
 from splitbrain.harness.records.standings import KeptRecord, Standing, Status
-from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.store import FAILED, StoreError, repeats
 from splitbrain.harness.store.commands import shorten_path
 from splitbrain.harness.store.signatures import choose_title
+from splitbrain.harness.terminal import pluralize
 
 HEADINGS: Mapping[Status, str] = {"new": "New", "back again": "Back again", "open": "Open"}
 

@@ -16,8 +16,8 @@ from splitbrain.harness.campaigns.index.hunt import list_terminal_topics
 from splitbrain.harness.campaigns.index.listing import ListedFailure
 from splitbrain.harness.campaigns.index.remarks import NOT_TESTED
 from splitbrain.harness.campaigns.index.view import NightView
-from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.store.commands import format_short_command
+from splitbrain.harness.terminal import pluralize
 
 _PASSING_LINES = 21
 """What 25 lines leave beside the command's own: two blank ones, the page and the outcome."""

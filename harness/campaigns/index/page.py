@@ -19,6 +19,7 @@ from splitbrain.harness.campaigns.index.view import RECENT_DAYS, NightView
 from splitbrain.harness.report import pages
 from splitbrain.harness.report.formatting import Tone
 from splitbrain.harness.store import night as record
+from splitbrain.harness.terminal import pluralize
 
 REPORT = "report.html"
 
@@ -115,7 +116,7 @@ def _build_night_row(view: NightView, age: int, night: NightRuns) -> NightRow:
         if kind != "Hunt":  # its page counts trials, and not their reruns
             notes.append(words.format_outcome_counts(night.runs))
         if simulated := sum(bool(run.fallback) for run in night.runs):
-            notes.append(f"{words.pluralize(simulated, 'run')} fell back to the simulator.")
+            notes.append(f"{pluralize(simulated, 'run')} fell back to the simulator.")
     href = f"{record.FOLDER}/{night.name}/{PAGE}" if night.name in snapshot.pages else None
     return NightRow(title, tone, href, [run.run for run in night.runs if run.run in snapshot.there], notes)
 

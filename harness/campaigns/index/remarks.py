@@ -9,10 +9,10 @@ from pathlib import Path
 
 from splitbrain.harness.campaigns.index import terminal
 from splitbrain.harness.judge.judgement import collect_sentences
-from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.store import KEPT, StoreError, read_results
 from splitbrain.harness.store.coverage import collect_passing_findings
 from splitbrain.harness.store.secret_index import load_secrets
+from splitbrain.harness.terminal import pluralize
 from splitbrain.harness.verdict import UNTESTED
 
 FINDING, NOT_TESTED = "Finding", "Not tested"

@@ -17,6 +17,7 @@ from splitbrain.harness.campaigns.index.view import NightView
 from splitbrain.harness.records.spec import IDLE
 from splitbrain.harness.report.formatting import add_availability
 from splitbrain.harness.store.secret_index import load_secrets
+from splitbrain.harness.terminal import pluralize
 
 
 def build_tables(view: NightView) -> Iterator[OutcomeGrid]:
@@ -78,7 +79,7 @@ def list_tests_not_run(view: NightView) -> dict[str, list[str]]:
             test = _name_test(run.system, run.world, run.workload, run.options)
             groups["only run earlier"][test].append(f"{words.describe_nemesis(run.nemesis)} ({result})")
     return {
-        f"{words.pluralize(sum(map(len, tests.values())), 'test')}: {reason}": [
+        f"{pluralize(sum(map(len, tests.values())), 'test')}: {reason}": [
             f"{test}: {'; '.join(faults)}" for test, faults in sorted(tests.items())
         ]
         for reason, tests in groups.items()

@@ -11,10 +11,10 @@ from typing import Literal
 
 from splitbrain.harness.campaigns.index import kept_notes
 from splitbrain.harness.campaigns.index.listing import ListedFailure, Sighting
-from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.store import StoreError, read_results
 from splitbrain.harness.store.coverage import format_hint
 from splitbrain.harness.store.kept_tally import KeptTally
+from splitbrain.harness.terminal import pluralize
 
 WIDTH = 100
 FAILURE_LINES = 10

@@ -23,11 +23,11 @@ from splitbrain.harness.records.failure_kinds import format_title
 from splitbrain.harness.records.world_traits import get_built_in_traits
 from splitbrain.harness.report.formatting import KNOWN_FAILURE, OUTCOME_NAMES, Tone
 from splitbrain.harness.report.formatting import TONES as TONES
-from splitbrain.harness.report.formatting import pluralize as pluralize
 from splitbrain.harness.store import KEPT
 from splitbrain.harness.store.commands import shorten_path
 from splitbrain.harness.store.night import OUT_OF_TIME, NightRecord, State
 from splitbrain.harness.store.signatures import choose_title
+from splitbrain.harness.terminal import pluralize
 
 SYMBOLS: Mapping[Tone, str] = {"good": "✓", "kept": "✓", "bad": "✗", "doubt": "?"}
 

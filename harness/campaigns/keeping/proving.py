@@ -46,9 +46,9 @@ from splitbrain.harness.kept.matching import match_run
 from splitbrain.harness.kept.needs import format_needs
 from splitbrain.harness.kept.proof import FIX_ERROR, count_required_runs, count_runs_at_rate
 from splitbrain.harness.records.failure_kinds import format_title
-from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.store import StoreError
+from splitbrain.harness.terminal import pluralize
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.catalogue import get_world_traits
 

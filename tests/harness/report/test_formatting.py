@@ -7,6 +7,7 @@ from typing import Any
 
 import msgspec
 
+from splitbrain.harness.faults.wording import describe_partition
 from splitbrain.harness.history import INFO, OK, OPEN, Op
 from splitbrain.harness.report import formatting
 from splitbrain.harness.store import Outcome, Results
@@ -34,38 +35,33 @@ def results(outcome: Outcome, *verdicts: Verdict) -> Results:
 
 
 def test_whole_groups_apart_are_named_as_groups() -> None:
-    assert formatting.describe_partition(NODES, between("12", "345")) == "n1 n2 | n3 n4 n5"
+    assert describe_partition(NODES, between("12", "345")) == "n1 n2 | n3 n4 n5"
 
 
 def test_three_groups_apart_are_named_as_groups() -> None:
     cut = between("1", "2345") + between("23", "45")
-    assert formatting.describe_partition(NODES, cut) == "n1 | n2 n3 | n4 n5"
+    assert describe_partition(NODES, cut) == "n1 | n2 n3 | n4 n5"
 
 
 def test_a_cut_in_one_direction_shows_the_direction() -> None:
-    assert formatting.describe_partition(NODES, [("n1", "n3"), ("n1", "n4")]) == "n1 ↛ n3 n4"
+    assert describe_partition(NODES, [("n1", "n3"), ("n1", "n4")]) == "n1 ↛ n3 n4"
 
 
 def test_a_bridge_is_told_by_who_does_not_reach_whom() -> None:
-    assert formatting.describe_partition(NODES, between("12", "45")) == "n1 n2 ↛ n4 n5, n4 n5 ↛ n1 n2"
+    assert describe_partition(NODES, between("12", "45")) == "n1 n2 ↛ n4 n5, n4 n5 ↛ n1 n2"
 
 
 def test_a_ring_of_majorities_is_told_by_the_links_that_are_left() -> None:
     linked = {(a, b) for a, b in permutations(range(5), 2) if (a - b) % 5 in (1, 4)}
     cut = [(f"n{a + 1}", f"n{b + 1}") for a, b in permutations(range(5), 2) if (a, b) not in linked]
-    assert (
-        formatting.describe_partition(NODES, cut)
-        == "still linked: n1 ↔ n2, n1 ↔ n5, n2 ↔ n3, n3 ↔ n4, n4 ↔ n5"
-    )
-    assert "n2 → n1, n1 ↔ n5, n2 → n3," in formatting.describe_partition(
-        NODES, [*cut, ("n1", "n2"), ("n3", "n2")]
-    )
+    assert describe_partition(NODES, cut) == "still linked: n1 ↔ n2, n1 ↔ n5, n2 ↔ n3, n3 ↔ n4, n4 ↔ n5"
+    assert "n2 → n1, n1 ↔ n5, n2 → n3," in describe_partition(NODES, [*cut, ("n1", "n2"), ("n3", "n2")])
 
 
 def test_a_large_cluster_is_abbreviated_and_counted() -> None:
     nodes = [f"n{number}" for number in range(1, 61)]
     cut = [(a, b) for a, b in permutations(nodes, 2) if (a == "n1") != (b == "n1")]
-    assert formatting.describe_partition(nodes, cut) == "n1 | n2 n3 … n60 (59 nodes)"
+    assert describe_partition(nodes, cut) == "n1 | n2 n3 … n60 (59 nodes)"
 
 
 def test_a_fault_says_whom_it_hit_and_how() -> None:
