@@ -152,7 +152,8 @@ def test_a_proof_is_shaded_with_the_faults_of_the_table_that_took_effect(run):
     run.inject("syscall", 1, 2, {"fired": {}, "missed": ["n1"]}, nodes=["n1"])
     run.inject("kill", 3, 4, nodes=["n3"])
     run.read_stale_value(5, "n2")
-    missed, kill = list_rows(run)
+    run.explain()
+    missed, kill = build_account(run_files.load(run.directory), ()).faults
     page = report.write(run.directory).read_text()
     assert missed.has_missed
     assert {*re.findall(r'<rect class="shade"[^>]*><title>(.*?)</title>', page)} == {kill.label}
