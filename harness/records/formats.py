@@ -20,8 +20,8 @@ HISTORY = 7
 and format 2 no responses, and no `fault_id`, which tells overlapping faults apart. Format 3 has no
 `ended_nodes`, `acts_like` or `failed` in faults, no `phase` or `overdue` in checks, and no `trickle`.
 Format 4 has `exits` only in the fault `terminate`. Format 5 has no function `control` of the nemesis, and no
-`is_deciding` in checks. Format 6 has no fault `silent-kill`, and no `has_missed_data` or `has_synced` in
-power cuts."""
+`is_deciding` in checks. Format 6 has no fault `silent-kill`, no `has_missed_data` or `has_synced` in
+power cuts, and no `leaders` in `script-end`."""
 TRACE = 1
 """protocol.jsonl. test.json holds its version too."""
 DIGEST = 4

@@ -12,6 +12,7 @@ from splitbrain.harness.campaigns.index import digests
 from splitbrain.harness.cli import main
 from splitbrain.harness.crash_images import image
 from splitbrain.harness.faults import places as place_notes
+from splitbrain.harness.faults.operations import list_leader_answers
 from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import History
 from splitbrain.harness.records.failure_kinds import format_title, is_key
@@ -218,6 +219,13 @@ def test_a_history_of_format_7_and_a_scenario_of_version_10_have_a_silent_kill()
     assert fault.kind == "silent-kill" and fault.record.has_taken_effect
     script = scenario.read(run / "scenario.json").script
     assert [step.f for step in script.steps] == ["start-silent-kill", "stop-silent-kill"]
+
+
+def test_a_history_of_format_7_has_the_leaders_that_a_scripted_test_saw():
+    run = RELEASES / "format-8/scripted-leaders"
+    assert run_directory.read_test_record(run).history_format == 7
+    answers = list_leader_answers(History.read(run / "history.jsonl"))
+    assert (answers[0], answers[-1]) == ((0.0004, "n2"), (1.3106, "n1"))
 
 
 def test_a_history_of_format_4_keeps_the_meaning_of_its_fields():
