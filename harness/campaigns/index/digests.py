@@ -155,7 +155,7 @@ def describe_tested_version(test: TestRecord) -> str:
     version.
     """
     known = test.versions.get(test.system) or test.versions.get(store.CHECKOUT, "")
-    parts = [known, " ".join(test.agent or []), f"with {test.bug}" if test.bug else ""]
+    parts = [known, " ".join(test.agent or []), f"with the deliberate bug {test.bug}" if test.bug else ""]
     return ", ".join(filter(None, parts))
 
 

@@ -112,7 +112,7 @@ def _build_night_row(view: NightView, age: int, night: NightRuns) -> NightRow:
     title, notes = words.format_date_and_time(night.name), []
     if age < _LATE:
         kind = _name_kind(view, night)
-        title, notes = f"{kind} of {title}", [words.format_tested_versions(night)]
+        title, notes = f"{kind} of {title}", [words.format_tested_versions(night.runs)]
         if kind != "Hunt":  # its page counts trials, and not their reruns
             notes.append(words.format_outcome_counts(night.runs))
         if simulated := sum(bool(run.fallback) for run in night.runs):

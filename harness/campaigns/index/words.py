@@ -13,7 +13,7 @@ from splitbrain.harness.campaigns.index.digests import FIGURES, RunSummary
 from splitbrain.harness.campaigns.index.figures import Key, MetricSeries
 from splitbrain.harness.campaigns.index.grid import OutcomeCell
 from splitbrain.harness.campaigns.index.hunt import format_failure_counts, summarize
-from splitbrain.harness.campaigns.index.nights import NightRuns, UncheckedRun
+from splitbrain.harness.campaigns.index.nights import UncheckedRun
 from splitbrain.harness.campaigns.index.reasons import NOT_ENDED as NOT_ENDED
 from splitbrain.harness.campaigns.index.reasons import format_reason_headline
 from splitbrain.harness.campaigns.index.seed_counts import describe_seed_counts
@@ -314,9 +314,9 @@ def format_system_and_world(system: str, world: str) -> str:
     return f"{system} {get_built_in_traits(world).description or f'in the {world} world'}"
 
 
-def format_tested_versions(night: NightRuns) -> str:
-    """Return the systems and versions that a night tested, such as "memory 1.3, etcd 3.4.30"."""
-    return ", ".join(dict.fromkeys(format_system_version(run) for run in night.runs))
+def format_tested_versions(runs: Sequence[RunSummary]) -> str:
+    """Return the systems and versions that runs tested, such as "memory 1.3; etcd 3.4.30"."""
+    return "; ".join(dict.fromkeys(map(format_system_version, runs)))
 
 
 def format_check_command(view: NightView, one: UncheckedRun | RunSummary) -> str:

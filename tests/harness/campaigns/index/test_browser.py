@@ -90,6 +90,16 @@ def test_the_first_screen_has_each_failure_with_its_age_and_its_command(
     assert chromium.execute_script(CONTRAST) == []
 
 
+def test_the_first_screen_tells_a_deliberate_bug_from_a_real_failure(chromium: Any, nights: Nights) -> None:
+    nights.run(("register", "partition", "reads stale"), "1.0")
+    run = nights.run(("set", "none", "loses writes"), "1.0", 1)
+    store.write_test_record(run, msgspec.structs.replace(store.read_test_record(run), bug="Forgets"))
+    screenshot.open_page(chromium, index.update(nights.root))
+    texts = [item.text for item in chromium.find_elements("css selector", ".first li")]
+    marks = {text.partition(" new ")[0]: "with the deliberate bug Forgets" in text for text in texts}
+    assert marks == {"Acknowledged writes were lost": True, "Stale reads": False}
+
+
 def test_a_long_plan_stays_text_and_wraps(chromium: Any, six_nights: Nights, tmp_path: Path) -> None:
     plan = f'kill[at="log:</script><b id=injected>{"x" * 200}"]' + ",pause:leader[duration=2s]" * 9
     run = tmp_path / "set-plan" / "20260101T000000"

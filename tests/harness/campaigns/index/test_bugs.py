@@ -319,7 +319,7 @@ def test_the_summary_has_no_row_for_an_entry_whose_run_filled_in_its_options(nig
         "| register --nodes=3 | interrupted |  |",
     ]
     assert "**Acknowledged writes were lost** (new)" in summary
-    assert "In 1 run of memory 1.0, with Forgets." in summary
+    assert "In 1 run of memory 1.0, with the deliberate bug Forgets." in summary
 
 
 def test_many_reasons_for_skipped_runs_are_counted_together(nights: Nights) -> None:
