@@ -32,6 +32,8 @@ class Fault(NamedTuple):
     begin: int
     end: int
     value: dict
+    completed: int
+    """When its start completed. A node that was asked to stop may run until then."""
     replaced: int = 0
     """For a partition, when the next one had taken its place."""
 
@@ -76,7 +78,7 @@ def list_faults(events):
             begin = time if waited is None else since + round(waited * 1e9)
             if kind == "partition" and (place := replacing.pop(name, None)) is not None:
                 faults[place] = faults[place]._replace(replaced=begin)
-            active[kind, name] = Fault(kind, begin, events[-1]["time"], event["value"])
+            active[kind, name] = Fault(kind, begin, events[-1]["time"], event["value"], time)
     return sorted([*faults, *active.values()], key=lambda fault: fault.begin)
 
 
@@ -215,11 +217,15 @@ class Recount:
         for names in re.findall(r"([^|;]*) not seen to serve again", text):
             told.update(nodes := self._name_nodes(names))
             self._expect("recovery", all(returns[node] is None for node in nodes), cells)
-        late = (one for one in self._select(fault, told) if 2 * one.ended > fault.begin + fault.end)
-        assert not any(one.is_answered_by(fault.end) for one in late), f"they had not stopped: {cells}"
-        assert told >= set(fault.killed), cells
+        late = (one for one in self._select(fault, self.nodes) if 2 * one.ended > fault.begin + fault.end)
+        serving = {one.node for one in late if one.is_answered_by(fault.end)}
+        assert not told & serving, f"they had not stopped: {cells}"
+        assert told >= set(fault.killed) - serving, cells  # a node may serve while it shuts down
 
     def _is_dead(self, node, time):
+        return any(node in fault.killed and fault.completed < time < fault.end for fault in self.faults)
+
+    def _may_be_dead(self, node, time):
         return any(node in fault.killed and fault.begin < time < fault.end for fault in self.faults)
 
     def _compare_leaders(self, fault, sentence, clauses):
@@ -263,7 +269,7 @@ class Recount:
         alive = [
             (at, node)
             for at, node in sightings
-            if fault.begin < at < fault.end and node and not self._is_dead(node, at)
+            if fault.begin < at < fault.end and node and not self._may_be_dead(node, at)
         ]
         distinct = [
             next(same) for _, same in groupby([*((0, one) for one in before), *alive], lambda one: one[1])

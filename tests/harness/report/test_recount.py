@@ -2,14 +2,13 @@
 
 import re
 import shutil
-from pathlib import Path
 from random import Random
 
 import pytest
 
-from splitbrain.harness import report
+from splitbrain.harness import report, store
+from splitbrain.harness.cli import main
 from tests.support.campaigns import seeds
-from tests.support.commands import get_only_run, run_test
 from tests.support.privileges import require_real_processes
 from tests.support.recount import Recount
 
@@ -26,8 +25,9 @@ def run_mixed_faults(directory, seed, *options):
     faults = ",".join(random.choice(variants) for variants in random.sample(FAULTS, 3))
     workload = random.choice(["register", "set"])
     options += (f"--workload={workload}", f"--nemesis={faults}", f"--seed={seed}")
-    document = run_test(directory, "--nodes=3", "--rate=15", "--time-limit=8", *options)
-    return directory / Path(get_only_run(document)["report"]).parent
+    main(["test", f"--store={directory}", "--nodes=3", "--rate=15", "--time-limit=8", *options])
+    [run] = store.list_runs(directory)
+    return run
 
 
 def compare_with_and_without_logs(directory):
