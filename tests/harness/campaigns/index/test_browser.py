@@ -37,10 +37,14 @@ def chromium() -> Iterator[Any]:
 
 @pytest.fixture(scope="module")
 def thousand(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A store of a thousand nights, of which only the digests are left."""
+    """A store of a thousand nights, of which only the digests and the pages are left."""
     root = tmp_path_factory.mktemp("thousand")
+    summaries, empty = [*runs(1000)], index.update(root).read_text()
     with digests.open_locked_summary_file(root) as kept:
-        kept.add(runs(1000))
+        kept.add(summaries)
+    for name in {run.night for run in summaries}:  # each night has left its page, so only the last is written
+        (root / night.FOLDER / name).mkdir(parents=True)
+        (root / night.FOLDER / name / "index.html").write_text(empty)
     return index.update(root)
 
 
