@@ -172,11 +172,14 @@ def _build_span(fault: Fault, nodes: Sequence[str], narrator: FaultNarrator, lea
         leads = leaders.list_at_fault(requested, begin, [record.killed_leader])
     else:  # the victim of a sudden fault may have been deposed while it was looked up
         is_sudden = not (kind.is_graceful or kind.operator_action or delay)
-        since = begin if is_sudden else requested - 0.001  # the time of a firing is rounded
+        rounding = 0.001 if delay or not leaders.is_traced else 0.0  # of a firing's or a log line's time
+        since = begin if is_sudden else requested - rounding
         leads = leaders.list_at_fault(since + delay, begin + delay, hit)
         if kind.cuts and fault.leaders and not (leads or leaders.is_traced):
             # A slow, real injection can depose the leader before it completes, while others still name it.
-            named = ends.intersection([fault.leaders[0][1]])
+            named = [
+                node for node in ends if node == fault.leaders[0][1] and not leaders.is_dead(node, begin)
+            ]
             leads = leaders.list_at_fault(requested, begin, named)
     concerned = sorted((one.node for one in leads), key=lambda node: (node != fault.victim, node not in hit))
     return FaultSpan(

@@ -78,12 +78,13 @@ class Leaders:
         self.steps = steps if is_usable else ()
         self.is_polled = not (has_elections and is_usable)
         """Whether the leader is known only from sightings."""
+        forced = timeline.find_kills_that_forced_elections(history) if history else ()
+        self._deaths = _list_deaths([*faults, *forced])
         self._sightings: defaultdict[str, list[Sighting]] = defaultdict(list)
         if self.is_polled and history:
             for one in sorted(_list_sightings(history, faults, takeovers), key=lambda one: one.at):
                 self._sightings[self.homes.get(one.node, next(iter(datacenters), ""))].append(one)
-            deaths = _list_deaths([*faults, *timeline.find_kills_that_forced_elections(history)])
-            periods = {name: _follow_sightings(own, deaths) for name, own in self._sightings.items()}
+            periods = {name: _follow_sightings(own, self._deaths) for name, own in self._sightings.items()}
         self.periods: Mapping[str, Sequence[LeaderPeriod]] = {k: own for k, own in periods.items() if own}
         """For each datacenter with a known leader, periods in order that do not overlap."""
         self._changes: defaultdict[str, list[ProtocolEvent]] = defaultdict(list)
@@ -98,6 +99,9 @@ class Leaders:
     def find_leader(self, near: str, at: float) -> str | None:
         """Return the leader of the datacenter of the node `near`, or None if it is unknown."""
         return next((one.node for one in self.list_periods_until(near, at)[-1:] if at < one.end), None)
+
+    def is_dead(self, node: str, at: float) -> bool:
+        return any(since < at < back for since, back in self._deaths.get(node, ()))
 
     def find_last_sighting(self, near: str, at: float) -> Sighting | None:
         earlier = (one for one in reversed(self._sightings[self.homes.get(near, "")]) if one.at <= at)

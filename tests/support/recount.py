@@ -32,6 +32,7 @@ class Fault(NamedTuple):
     begin: int
     end: int
     value: dict
+    requested: int
     completed: int
     """When its start completed. A node that was asked to stop may run until then."""
     replaced: int = 0
@@ -78,8 +79,8 @@ def list_faults(events):
             begin = time if waited is None else since + round(waited * 1e9)
             if kind == "partition" and (place := replacing.pop(name, None)) is not None:
                 faults[place] = faults[place]._replace(replaced=begin)
-            active[kind, name] = Fault(kind, begin, events[-1]["time"], event["value"], time)
-    return sorted([*faults, *active.values()], key=lambda fault: fault.begin)
+            active[kind, name] = Fault(kind, begin, events[-1]["time"], event["value"], since, time)
+    return sorted([*faults, *active.values()], key=lambda fault: (fault.begin, fault.requested))
 
 
 def list_polls(events):

@@ -148,6 +148,27 @@ def test_a_node_that_was_deposed_while_it_was_looked_up_is_not_killed_as_the_lea
     assert sentence.startswith("n1 was killed") and words == "n2 stayed leader"
 
 
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_a_slow_partition_hits_the_leader_unless_that_was_killed_meanwhile(run, is_killed):
+    run.inject("kill" if is_killed else "pause", 1.5, 4, nodes=["n1"])
+    run.run.add(1, "info", "nemesis", "start-partition", fault_id="slow")
+    run.run.add(
+        2, "info", "nemesis", "start-partition", fault_id="slow", value={"cut": cut(["n1"], NODES[1:])}
+    )
+    run.act(3, "stop-partition", {"cut": [], "leaders": [[2.05, "n1"]]})
+    steps = [lead(0, "n1", 2), ProtocolEvent(1.5, "n1", role="follower", term=2)]
+    _, (sentence, *_) = follow(run, steps, is_traced=False)[1]
+    assert sentence.startswith("n1 was cut off" if is_killed else "n1, the leader, was cut off")
+
+
+@pytest.mark.parametrize(("stepped_down", "words"), [(1.9999, "n1 was"), (2.0001, "n1, the leader,")])
+def test_a_graceful_stop_hits_no_leader_that_the_trace_shows_to_have_stepped_down(run, stepped_down, words):
+    run.inject("terminate", 2.001, 4, nodes=["n1"], waited=0.0)
+    steps = [lead(0, "n1", 2), ProtocolEvent(stepped_down, "n1", role="follower", term=2)]
+    [(sentence, *_)] = follow(run, steps)[1]
+    assert sentence.startswith(words)
+
+
 def test_a_proof_is_shaded_with_the_faults_of_the_table_that_took_effect(run):
     run.inject("syscall", 1, 2, {"fired": {}, "missed": ["n1"]}, nodes=["n1"])
     run.inject("kill", 3, 4, nodes=["n3"])
