@@ -236,13 +236,13 @@ class EntryRuns:
                 report.write(self.root / done.folder)
 
     def _describe_missing(self, run: RunRecord) -> str:
-        from splitbrain.harness.report import run_files, unfinished  # slow to import
+        from splitbrain.harness.report import account, run_files, unfinished  # slow to import
 
         try:
             stored = run_files.load(self.root / str(run.folder))
         except (store.StoreError, OSError):
             return self._delay
-        return unfinished.describe_interrupted_wait(stored) or self._delay
+        return unfinished.describe_interrupted_wait(account.build_account(stored, ())) or self._delay
 
     def _adopt_faults(self, record: TestRecord) -> None:
         """Give later runs the faults of a red cross-check."""
