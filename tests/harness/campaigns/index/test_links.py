@@ -54,6 +54,12 @@ def base(request, root):
             yield url
 
 
+@pytest.fixture(scope="module")
+def driver():
+    with screenshot.start_browser() as started:
+        yield started
+
+
 def read_markup(url):
     address = urlsplit(url)._replace(query="").geturl() if url.startswith("file:") else url
     with build_opener(ProxyHandler({})).open(address) as response:
@@ -83,23 +89,22 @@ def test_every_link_leads_to_its_target_and_every_page_to_the_index(root, base):
 @pytest.mark.skipif(
     screenshot.find_missing_dependency() is not None, reason=str(screenshot.find_missing_dependency())
 )
-def test_a_report_leads_to_its_own_night_and_back_also_through_latest(root, base):
+def test_a_report_leads_to_its_own_night_and_back_also_through_latest(root, base, driver):
     nights = {run.run: run.night for run in digests.read(root).values()}
     failed = min(str(file.parent.relative_to(root)) for file in root.glob("*/2*/issue.md"))
     last = os.readlink(root / "latest")
     assert nights[failed] != nights[last]
-    with screenshot.start_browser() as driver:
 
-        def wait_for(url):
-            assert any(driver.current_url.startswith(url) for _ in Polls(60, 0.02)), driver.current_url
+    def wait_for(url):
+        assert any(driver.current_url.startswith(url) for _ in Polls(60, 0.02)), driver.current_url
 
-        for path, run in ((failed, failed), ("latest", last), (f"{Path(last).parent}/latest", last)):
-            driver.get(page := f"{base}{path}/report.html")
-            assert driver.find_element("link text", "Index").get_attribute("href") == f"{base}index.html"
-            driver.find_element("link text", "Its night").click()
-            wait_for(f"{base}nights/{nights[run]}/index.html")
-            driver.back()
-            wait_for(page)
+    for path, run in ((failed, failed), ("latest", last), (f"{Path(last).parent}/latest", last)):
+        driver.get(page := f"{base}{path}/report.html")
+        assert driver.find_element("link text", "Index").get_attribute("href") == f"{base}index.html"
+        driver.find_element("link text", "Its night").click()
+        wait_for(f"{base}nights/{nights[run]}/index.html")
+        driver.back()
+        wait_for(page)
 
 
 def test_every_command_runs_as_it_is_copied(root, tmp_path):
