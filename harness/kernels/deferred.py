@@ -70,13 +70,15 @@ def start_compiling() -> None:
     ):
         pickle.dump([*_Requests.calls.values()], requests)
         requests.seek(0)
+        caches = location.get_cache_root().parent.absolute()
         process = subprocess.Popen(
             [sys.executable, "-P", "-c", f"from {__name__} import _compile_requested; _compile_requested()"],
             stdin=requests,
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
             pass_fds=lock,
-            env=build_worker_environment(),
+            cwd=caches,  # the command's directory may soon be deleted, and Numba's imports would fail then
+            env=build_worker_environment() | {"NUMBA_CACHE_DIR": str(caches)},
             process_group=0,  # a session of its own would get an equal share of the processors
         )
         process.returncode = 0  # it is meant to outlive this process, so Popen must not warn

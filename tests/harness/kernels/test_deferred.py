@@ -66,7 +66,8 @@ def run(tmp_path):
 
 
 def test_the_next_process_finds_the_code_for_the_same_types(run, tmp_path):
-    assert run() == INTERPRETED
+    (gone := tmp_path / "gone").mkdir()
+    assert run(before=f"import os; os.chdir('{gone}'); os.rmdir('{gone}')") == INTERPRETED
     (lock,) = tmp_path.glob("cache/kernels/*/deferred.lock")
     with lock.open() as file:
         fcntl.flock(file, fcntl.LOCK_EX)  # waits for the compiling process
