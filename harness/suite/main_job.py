@@ -23,7 +23,7 @@ _WITH_PROCESSES: Mapping[str, Mapping[str, Any]] = {
 }
 _AT_FULL_LOAD: Mapping[str, Mapping[str, Any]] = {
     # Above the rate that a machine serves, each client sends its next request as soon as it has a response.
-    "register": {"peak_rate": 100_000.0, "concurrency": 200, "nodes": 3},
+    "register": {"peak_rate": 100_000.0, "concurrency": 200, "nodes": 3, "time_limit": 18.0},
     "set": {"time_limit": 12.0, "nemesis": "partition:succession,partition:majorities-ring"},
     "append": {
         "peak_rate": 300.0,
