@@ -132,7 +132,7 @@ class Availability:
                 valid="invalid",
                 outcome="liveness",
                 summary=(
-                    f"No operation succeeded on {names} within {self.recovery:g} s after {since}{origin}."
+                    f"No new operation succeeded on {names} within {self.recovery:g} s after {since}{origin}."
                 ),
                 evidence=evidence[:5],
                 details=details,

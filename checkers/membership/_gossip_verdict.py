@@ -112,6 +112,7 @@ def _measure(pools: Sequence[PoolFindings]) -> dict[str, Any]:
     samples = [one for found in pools for one in found.membership.samples]
     kinds = Counter(one.kind for found in pools for one in found.evidence)
     doubts = list(dict.fromkeys(one for found in pools for one in found.doubts))
+    convergences = [one for found in pools for one in found.convergences]  # without those that never came
     formulas = {found.pool.kind: found.pool.formula for found in pools}
     return {
         "samples": len(samples),
@@ -122,9 +123,7 @@ def _measure(pools: Sequence[PoolFindings]) -> dict[str, Any]:
         "detect seconds bound": max(found.pool.detect for found in pools),
         "converge seconds bound": max(found.pool.converge for found in pools),
         "converged seconds": None if doubts else max(found.converged or 0.0 for found in pools),
-        "slowest convergence seconds": max(
-            (one for found in pools for one in found.convergences), default=None
-        ),
+        "slowest convergence seconds": None if kinds else max(convergences, default=None),
         "detections seconds": sorted(round(seconds, 3) for found in pools for seconds in found.detections),
         "views judged for accuracy": sum(found.accurate for found in pools),
         "views judged for completeness": sum(found.complete for found in pools),

@@ -82,7 +82,9 @@ def describe_downtime_after_heals(results: Results | None, spans: Sequence[Fault
 
 def _find_healed_outage(period: PeriodRecord, baseline: PeriodRecord) -> tuple[str, float] | None:
     """Return the subject and length of an outage: of all requests, or of those that did not recover."""
-    services = {"request": period.service}
+    asked = [node for node, own in period.by_node.items() if own.attempts]
+    via = f" via {outages.join_nodes(asked)}" if 0 < len(asked) < len(baseline.by_node) else ""
+    services = {f"request{via}": period.service}
     if period.recovery != "recovered":
         for name, own in period.by_operation.items():
             if baseline.by_operation.get(name, Service()).answers:

@@ -13,7 +13,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from splitbrain.checkers._invariant.stalls import STALL, Stall
-from splitbrain.checkers.service_account import SUCCESS, Period, get_service_account
+from splitbrain.checkers.service_account import DECLINE, SUCCESS, Period, get_service_account
 from splitbrain.checkers.service_record import select_requests
 from splitbrain.harness.faults.kinds import get_fault_kind
 from splitbrain.harness.faults.kinds.narration import quote
@@ -167,20 +167,19 @@ def _describe_ending(
 ) -> str:
     """Say when every operation that failed in the period was answered again, and after what."""
     requests, end = select_requests(history).on_nodes(nodes), period.end_ns / 1e9
-    returns = [
-        later.returned
+    answers_ns = [  # also of requests that had waited since the period
+        attempts.ended_ns[(attempts.result <= DECLINE) & (attempts.ended_ns >= period.end_ns)]
         for attempts in requests.group_by_operation().values()
-        if attempts.measure(period.begin_ns, period.end_ns).outage
-        if (later := attempts.measure(period.end_ns, int(history.time[-1]))).attempts
+        if attempts.measure(period.begin_ns, period.end_ns).outage and len(attempts.between(period.end_ns))
     ]
-    if not returns or None in returns:
+    if not answers_ns or not all(map(len, answers_ns)):
         # The chart shows a check's success, which looks like the return of the service.
         last_ns = int(requests.began_ns.max(initial=0))
         checks = get_service_account(history).attempts.on_nodes(nodes).between(last_ns + 1)
         if not (passed := checks.take(checks.result == SUCCESS)):
             return ""
         return f"Only a final check succeeded, at {passed.ended_ns[0] / 1e9:.1f} s, after the last request."
-    at = end + max(filter(None, returns), default=0.0)
+    at = max(int(times.min()) for times in answers_ns) / 1e9
     if period.kind == "fault":
         is_healed = any(fault.end_ns / 1e9 <= at for fault in period.faults)
         return f"Service returned only at {at:.1f} s, {'after' if is_healed else 'before'} the fault ended."

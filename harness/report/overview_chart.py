@@ -99,7 +99,7 @@ def lay_out_chart(
         groups = _lay_out_operations(overview, history, seconds) + _lay_out_answers(
             overview, history, seconds
         )
-        caption = "Bars count the operations that ended. In a gap, clients waited."
+        caption = "Bars count the operations that ended. In a gap, clients waited or sent nothing."
         if overview.leaders.periods and overview.leaders.is_polled:
             caption += " The leader is known only during faults."
     power = 10.0 ** math.floor(math.log10(seconds / 8))

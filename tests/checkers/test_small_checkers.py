@@ -81,7 +81,7 @@ def test_a_node_that_does_not_serve_within_the_bound_has_not_come_back(recorded:
         recorded(*KILL, *operation(7, 0, "ok", "n2"), *operation(10.8, 1, "fail"), *operation(12, 1, "ok"))
     )
     assert (verdict.valid, verdict.outcome) == ("invalid", "liveness")
-    assert "No operation succeeded on n1 within 5 s" in verdict.summary
+    assert "No new operation succeeded on n1 within 5 s" in verdict.summary
 
 
 @pytest.mark.parametrize(

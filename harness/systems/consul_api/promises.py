@@ -178,6 +178,9 @@ def _build_kv_workload_promises(options: Options, max_stale_seconds: float | Non
         else f"Writes are linearizable: {instant}."
     )
     sessions = promise("Each client reads its own writes, and never sees the data go back in time.")
+    if sessions.staleness is not None:  # a summary has only the first sentence, and this one is checked
+        bound = f"No read is more than {sessions.staleness:g} s out of date."
+        sessions = replace(sessions, sentence=f"{bound} {sessions.sentence}")
     isolation = _TRANSACTIONS[options.reads]
     stale_sessions = Promise(
         "Any server answers from its own state, which only moves forward through one log. A session may miss "
