@@ -51,15 +51,12 @@ def test_serializable_reads_of_etcd_are_found_not_linearizable(suite: Callable[.
 def test_etcd_loses_acknowledged_writes_by_a_power_cut_unless_it_syncs(
     suite: Callable[..., Any], agent: str, outcome: str
 ) -> None:
-    for _ in range(8 if outcome == "allowed" else 1):
-        run = suite(
-            *("--system=etcd", f"--agent={agent}", "--nodes=3", "--workload=set", "--rate=200"),
-            *("--nemesis=power:all", "--time-limit=12"),
-        )
-        # A power cut may take a whole unsynced log, with the list of members. Then no read can show a loss.
-        if run.results("set-power-all").outcome != "unknown" or "stopped serving" not in run.output:
-            break
-    assert run.results("set-power-all").outcome == outcome, run.output
+    # Before the kernel has written the first files, a power cut leaves no cluster that could show a loss.
+    run = suite(
+        *("--system=etcd", f"--agent={agent}", "--nodes=3", "--workload=set", "--rate=20"),
+        *("--nemesis=power:all[start=33 duration=1]", "--time-limit=36"),
+    )
+    assert run.results("set-power").outcome == outcome, run.output
     assert ("Lost: " in run.output) == (outcome == "allowed")
 
 

@@ -124,8 +124,9 @@ KNOWN = (
     ),
     KnownResult(
         "Without fsync a power cut loses acknowledged writes",
-        "--agent='etcd --unsafe-no-fsync' --workload=set --rate=200 --nemesis=power:all --nodes=3 "
-        "--time-limit=12",
+        # An earlier cut takes the list of members or tears the new database, and no read can show a loss.
+        "--agent='etcd --unsafe-no-fsync' --workload=set --rate=20 "
+        "--nemesis='power:all[start=33 duration=1]' --nodes=3 --time-limit=36",
         "allowed",
         "https://etcd.io/docs/v3.6/op-guide/configuration/",
         keys=("lost-write",),

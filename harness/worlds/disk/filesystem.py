@@ -134,7 +134,7 @@ class FileSystem:
         tally, contents = tally or LossTally(), []
         may_keep_some = random.random() < 0.5
         horizon = self._names.choose_horizon(
-            (file.content for file in self._files.values()), random, may_keep_some
+            [file.content for file in self._files.values()], random, may_keep_some
         )
         is_first_cut, self._has_lost_power = not self._has_lost_power, True
         for file in self._files.values():

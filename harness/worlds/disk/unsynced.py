@@ -19,7 +19,7 @@ import math
 import os
 import time
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Sequence
 from random import Random
 from typing import NamedTuple
 
@@ -322,8 +322,8 @@ class DirectoryJournal:
         while self._steps and self._steps[0].at <= self._log.committed:
             self._commit_oldest_change()
 
-    def choose_horizon(self, files: Iterable[UnsyncedWrites], random: Random, may_keep_some: bool) -> Horizon:
-        """Choose how much of the metadata survives a power cut, given all files of the disk."""
+    def choose_horizon(self, files: Sequence[UnsyncedWrites], random: Random, may_keep_some: bool) -> Horizon:
+        """Choose how much metadata survives a power cut, given all files. It may free old, removed ones."""
         now = time.monotonic()
         self._write_back_old_changes(now)
         times = [change.at for file in files for change in file.list_changes() if not change.is_write]

@@ -21,6 +21,7 @@ from splitbrain.harness.systems.redis.adapter import build_start_script
 from splitbrain.harness.worlds import conformance
 from splitbrain.harness.worlds.conformance.suite import RANDOM_OUTCOME_ATTEMPTS
 from splitbrain.harness.worlds.disk import corruption, fuse, unsynced
+from splitbrain.harness.worlds.disk.filesystem import FileSystem
 from splitbrain.harness.worlds.disk.unsynced import DirectoryJournal, UnsyncedWrites
 from splitbrain.harness.worlds.disk.writeback import SECTOR_BYTES
 from splitbrain.harness.worlds.netns.cluster import Netns, NetnsCluster
@@ -213,6 +214,17 @@ def test_what_is_old_the_kernel_has_written_by_itself(file: int, monkeypatch: py
     names.add(Path("file").unlink)
     names.lose_unsynced_changes(Random(1), may_keep_some=False)
     assert Path("file").exists()
+
+
+def test_a_power_cut_keeps_an_old_removal_that_nobody_has_synced(tmp_path, monkeypatch):
+    (data := tmp_path / "data").mkdir()
+    monkeypatch.chdir(data)
+    Path("old").touch()
+    disk = FileSystem()
+    disk.handlers[fuse.UNLINK](fuse.Request(fuse.ROOT, 0, 0, memoryview(b"old\0")))
+    monkeypatch.setattr(unsynced, "WRITTEN_BACK_SECONDS", -1.0)
+    disk.lose_unsynced_changes(Random(1))
+    assert not Path("old").exists()
 
 
 def test_names_change_in_their_order_and_are_safe_up_to_the_last_that_was_synced(folder: Path) -> None:
