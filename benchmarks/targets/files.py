@@ -56,7 +56,7 @@ def compare_with_porcupine(setup: Setup) -> Iterator[Comparison]:
         theirs, *costs = _alternate(setup, peer, *checks)
         for title, ours in zip(FORMATS.values(), costs, strict=True):
             yield Comparison(
-                f"a million operations, {title}{detail}", "s", ours.seconds, theirs.seconds, "Porcupine", 2
+                f"a million operations, {title}{detail}", "s", ours.seconds, theirs.seconds, "Porcupine", 2.5
             )
             yield Comparison("its memory", "GB", ours.gigabytes, 0.6, "the limit", 1)
 

@@ -316,7 +316,8 @@ class History:
         event has a `fault_id` and completions have names of their own, as Jepsen allows, consecutive events
         are paired.
         """
-        events = [self.ops[i] for i in np.flatnonzero(self.process < 0).tolist()]
+        ops, rows = self.ops, np.flatnonzero(self.process < 0)
+        events = ops.take(rows) if isinstance(ops, stored.LazyEvents) else [ops[i] for i in rows.tolist()]
         renamed = {one.f for one in events[1::2]} - {one.f for one in events[::2]}
         is_overlap = all(f.startswith(("start-", "stop-")) for f in renamed)
         if not is_overlap and all(one.fault_id is None for one in events):

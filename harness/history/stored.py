@@ -128,8 +128,12 @@ class LazyEvents(Sequence[Op]):
         for first in range(0, len(self), _BLOCK_ROWS):
             yield self._read_range(first, min(first + _BLOCK_ROWS, len(self)))
 
+    def take(self, events: NDArray[np.int64]) -> list[Op]:
+        """Return the events with these indices."""
+        return [self[at] for at in events.tolist()]
+
     def list_error_codes(self, events: NDArray[np.int64]) -> list[str | None]:
-        return [self[at].error_code for at in events.tolist()]
+        return [op.error_code for op in self.take(events)]
 
     def _load_all(self) -> list[Op]:
         if self._all is None:

@@ -84,16 +84,19 @@ class _TableEvents(LazyEvents):
         return [*map(codes.get, self._table.source[events].tolist())]
 
     def _read_range(self, first: int, last: int) -> list[Op]:
-        table = self._table
+        return self.take(np.arange(first, last))
+
+    def take(self, events: NDArray[np.int64]) -> list[Op]:
+        table, sources = self._table, self._table.source[events]
         names = ("time", "type", "process", "f", "key", "value", "error", "node", "version")
-        ops = list(map(Op, range(first, last), *(getattr(table, name)[first:last] for name in names)))
-        for at, source in enumerate(table.source[first:last].tolist() if table.codes else ()):
+        ops = list(map(Op, events.tolist(), *(getattr(table, name)[events] for name in names)))
+        for at, source in enumerate(sources.tolist() if table.codes else ()):
             if source in table.codes and ops[at].type != "invoke":
                 ops[at].code, ops[at].status = table.codes[source]
-        for at in np.flatnonzero(self._has_fault_id[first:last]).tolist():
-            ops[at].fault_id = table.fault_ids[int(table.source[first + at])]
+        for at in np.flatnonzero(self._has_fault_id[events]).tolist():
+            ops[at].fault_id = table.fault_ids[int(sources[at])]
         if table.client is not None:
-            client = table.client[first:last]
-            for at in np.flatnonzero((client >= 0) & (client != table.process.cells[first:last])).tolist():
+            client = table.client[events]
+            for at in np.flatnonzero((client >= 0) & (client != table.process.cells[events])).tolist():
                 ops[at].first_process = int(client[at])
         return ops
