@@ -218,7 +218,7 @@ def build_spec(options: RunOptions | Options, workload: str, nemesis: str) -> Sp
         "time_limit": defaults.time_limit,
         **build_spec_fields(options),
         "workload": workload,
-        "measures_capacity": options.rate is None and is_system_file(options.system),
+        "measures_capacity": not (options.rate or options.peak_rate) and is_system_file(options.system),
         "nemesis": read_plan_text(nemesis),
         "plan_file": nemesis if is_plan_file(nemesis) else options.plan_file,
     }

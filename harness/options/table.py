@@ -313,8 +313,8 @@ class RunOptions:
         group="workload",
     )
     peak_rate: float | None = _declare(
-        "operations per second in the first seconds of a run, and after each start and end of a fault "
-        "(default: --rate)",
+        "operations per second, if above --rate, for six seconds after the run's start and each start and "
+        "end of a fault (default: --rate)",
         commands=("test",),
         parse=parse_positive_number,
         metavar="HZ",

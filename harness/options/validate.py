@@ -75,7 +75,7 @@ def validate_options(options: RunOptions | Options) -> None:
 def check_nightly_options(options: RunOptions | Options) -> None:
     """Raise WrongOption if the options conflict with the presence or absence of `--nightly`.
 
-    `--plan` and `--budget` require `--nightly`, and `--stop-on-violation` cannot be combined with it.
+    `--plan` and `--budget` require `--nightly`, and some options of a single run exclude it.
     """
     options = read_options(options)
     if options.nightly:
@@ -83,6 +83,8 @@ def check_nightly_options(options: RunOptions | Options) -> None:
             raise WrongOption("--again: it repeats one run; leave it out, or --nightly")
         if options.stop_on_violation:
             raise WrongOption("--stop-on-violation: a night runs unattended; leave it out, or --nightly")
+        if options.peak_rate:
+            raise WrongOption("--peak-rate: a night's runs have one rate each; leave it out, or --nightly")
         return
     for name, value in (("plan", options.plan), ("budget", options.budget)):
         if value is not None:

@@ -160,6 +160,10 @@ class Spec(BaseSpec, frozen=True, kw_only=True):
         return self.compose if self.manifests is None else self.manifests
 
     @property
+    def highest_rate(self) -> float:
+        return max(self.rate, self.peak_rate or 0)
+
+    @property
     def has_existing_nodes(self) -> bool:
         """Whether the nodes exist apart from the run, so that another run cannot have new ones."""
         return bool(self.hosts or self.containers or self.pods)

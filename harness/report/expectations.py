@@ -33,11 +33,10 @@ def describe_load(test: TestRecord, results: Results, history: History | None = 
         counts = pluralize(sent["submit"], "request")
         if sent["probe"]:
             counts += f", and {sent['probe']:,} more as probes of whether the system had recovered"
-    rate = max(test.rate, test.peak_rate or 0)
     reads = f" Reads use the mode `{test.reads}`." * (test.reads != "consistent")
     return (
         f"Run clients that {test.activity or 'send operations'}: "
-        f"{test.concurrency} at a time, with up to {rate:g} operations a second in all, "
+        f"{test.concurrency} at a time, with up to {test.highest_rate:g} operations a second in all, "
         f"and a timeout of {test.operation_timeout:g} s. This run sent {counts}.{reads}"
     )
 

@@ -89,11 +89,14 @@ class FollowsWorkload(Protocol):
     def follow_workload(self, source: gen.Source) -> gen.Source: ...
 
 
-def pace_clients(
-    test: Test, source: gen.Source, get_speed: Callable[[int], float] | None = None
-) -> Generator:
-    """Return the workload's operations at the test's rate, times `get_speed` of their time."""
-    paced = stagger_bursts(1 / test.rate, get_burst_size(test), source, get_speed)
+def pace_clients(test: Test, source: gen.Source, get_change_ns: Callable[[], int] = lambda: 0) -> Generator:
+    """Return the workload's operations at the test's rate, and at its peak rate after the last change."""
+    speed = (test.peak_rate or 0) / test.rate
+
+    def get_speed(time_ns: int) -> float:
+        return speed if time_ns < get_change_ns() + _PEAK_NS else 1.0
+
+    paced = stagger_bursts(1 / test.rate, get_burst_size(test), source, get_speed if speed > 1 else None)
     return gen.with_own_random_stream(CLIENTS_STREAM, paced)
 
 
@@ -133,7 +136,8 @@ class PhaseRunner:
         self._has_recovered = False
         self._served_ns = 0
         """When the last outage of the latest recovery ended."""
-        self._peak_end_ns = _PEAK_NS
+        self._change_ns = 0
+        """When a fault last started or ended."""
         self._setbacks: list[aftermath.ClockSetback] = []
         interpreter = Interpreter(
             concurrency=test.concurrency,
@@ -244,7 +248,7 @@ class PhaseRunner:
         if event.process == NEMESIS:
             self.injector.record_event(event)
             if is_fault_operation(event.f):
-                self._peak_end_ns = event.time + _PEAK_NS
+                self._change_ns = event.time
             if is_fault_start(event.f):
                 self._restarts.on_fault_start()
             self._setbacks += aftermath.list_clock_setbacks(event)
@@ -361,14 +365,10 @@ class PhaseRunner:
         source = test.workload.generator(test)
         if isinstance(test.cluster_observer, FollowsWorkload):
             source = test.cluster_observer.follow_workload(source)
-        paced = pace_clients(test, source, self._get_speed if test.peak_rate else None)
+        paced = pace_clients(test, source, lambda: self._change_ns)
         if isinstance(test.workload, ObservesFaults) and (reads := test.workload.build_observations(test)):
             return gen.any_of(reads, paced)
         return paced
-
-    def _get_speed(self, time_ns: int) -> float:
-        peak_rate = self.test.peak_rate
-        return peak_rate / self.test.rate if peak_rate and time_ns < self._peak_end_ns else 1.0
 
     async def _run_schedule(self) -> Generator | None:
         """Run a main phase whose faults have fixed times. Return the clients' remaining work."""

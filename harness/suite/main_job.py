@@ -67,6 +67,7 @@ def build_test_record(options: RunOptions, workload: str, nemesis: str) -> TestR
     if has_full_load(options):
         own |= _AT_FULL_LOAD.get(workload, {})
     cuts = own.pop("nemesis", nemesis)
-    own = {name: value for name, value in own.items() if name not in options.given}
+    settings = *own.pop("setting", ()), *options.setting  # a later one wins
+    own = {name: value for name, value in own.items() if name not in options.given} | {"setting": settings}
     record = resolve.build_test_record(replace(options, **own), workload, cuts)
     return structs.replace(record, name=f"{workload}-{nemesis}")

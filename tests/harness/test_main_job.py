@@ -1,12 +1,19 @@
 """The runs of `pytest harness/ --nemesis=partition`, and how they end at a certain failure."""
 
 import io
+from collections import Counter
 
 import pytest
+from msgspec.structs import replace
 
 from splitbrain.harness import assembly, execution, registry
+from splitbrain.harness import generator as gen
+from splitbrain.harness.campaigns.shrinking.script_extraction import extract_script
+from splitbrain.harness.generator.simulate import simulate
+from splitbrain.harness.history import History
 from splitbrain.harness.options import resolve
 from splitbrain.harness.options.parsing import parse_run_options
+from splitbrain.harness.run import control
 from splitbrain.harness.runner import Run
 from splitbrain.harness.suite import main_job
 
@@ -48,6 +55,31 @@ def test_the_users_options_win():
     assert {(len(one.nodes), one.time_limit, one.reads) for one in records.values()} == {
         (5, 30, "consistent")
     }
+
+
+def test_the_users_settings_join_those_of_the_job():
+    extra = build_records("--world=netns", "--setting=log_level=debug")["session"].extra
+    assert extra.keys() == {"performance", "log_level"}
+    assert build_records("--world=netns", "--setting=performance={}")["session"].extra == {
+        "performance": "{}"
+    }
+
+
+@pytest.mark.parametrize(("peak", "at_first"), [(50, range(250, 350)), (0.01, range(20, 40))])
+def test_a_control_begins_with_the_peak_that_followed_the_heal(peak, at_first):
+    options = parse_run_options(["--world=memory", "--system=memory", "--rate=5", f"--peak-rate={peak}"])
+    record = resolve.build_test_record(options, "set", "none")
+    load = control.build_load(assembly.build_test(control.remove_faults(record, 12)))
+    events = simulate(
+        gen.clients(gen.time_limit(12, load.script.operations)), lambda op: replace(op, type="ok")
+    )
+    sent = Counter(op.time // (6 * 10**9) for op in events if op.type == "invoke")
+    assert sent[0] in at_first and sent[1] in range(20, 40)
+
+
+def test_a_script_has_the_peak_rate_throughout(tmp_path):
+    script, _ = extract_script(build_records("--world=netns")["append"], History([]), "lost-write", tmp_path)
+    assert script.rate == 300
 
 
 @pytest.mark.parametrize(

@@ -52,7 +52,7 @@ def extract_script(
         nodes=len(record.nodes),
         names=record.nodes if record.project or record.roles.services else [],
         placement={name: value for name in PLACEMENT_FIELDS if (value := getattr(record, name)) is not None},
-        rate=record.rate,
+        rate=record.highest_rate,
         time_limit=measure_time_limit(record.nemesis, record.time_limit, find_last_heal_time_ns(history)),
         entropy=record.seed,
         own_kinds=list_own_kinds(record.nemesis),

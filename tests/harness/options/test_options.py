@@ -169,7 +169,13 @@ def test_shrinking_a_file_warns_of_the_options_of_a_seed(word, capsys) -> None:
 
 
 @pytest.mark.parametrize(
-    "words", [["--plan=night.toml"], ["--budget=1h"], ["--stop-on-violation", "--nightly"]]
+    "words",
+    [
+        ["--plan=night.toml"],
+        ["--budget=1h"],
+        ["--stop-on-violation", "--nightly"],
+        ["--peak-rate=9", "--nightly"],
+    ],
 )
 def test_options_of_a_night_and_of_a_single_run_do_not_mix(words) -> None:
     with pytest.raises(WrongOption, match=words[0].partition("=")[0]):
