@@ -523,8 +523,6 @@ class Test:
     """The seed of the run's random choices."""
     script: Script | None = None
     """The operations and faults to replay. With None, the generators draw them."""
-    peak_rate: float | None = None
-    """What replaces `rate` around the starts and ends of faults."""
     long_fault_seconds: float = 0.0
     """How long a fault must last for the workload. It is 0 if the user has given the faults' times."""
     collects_evidence: bool = True
@@ -547,6 +545,8 @@ class Test:
     """The crash image that the run continues."""
     cluster_observer: ClusterObserver | None = None
     """The recorder of one run for its crash images."""
+    peak_rate: float | None = field(default=None, kw_only=True)
+    """What replaces `rate` around the starts and ends of faults."""
     expected_symptom: str = field(default="", kw_only=True)
     """The failure that a script or a crash image is to repeat."""
     is_simulated: bool = False
