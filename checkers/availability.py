@@ -252,7 +252,7 @@ def _count_successes_by_node_and_fault(history: History) -> dict[str, Any]:
         if period.kind == "fault":
             is_during[attempts.between(period.begin_ns, period.end_ns + 1).row] = True
     groups = {f"node {node}": attempts.node == code for code, node in enumerate(attempts.nodes)}
-    groups |= {"during faults": is_during, "without faults": ~is_during}
+    groups |= {"begun during faults": is_during, "begun without faults": ~is_during}
     counts = {
         name: {"ok": int((attempts.result[is_member] == SUCCESS).sum()), "of": int(is_member.sum())}
         for name, is_member in sorted(groups.items())

@@ -101,8 +101,8 @@ def test_availability_during_faults_is_a_figure_not_a_verdict(recorded: Recorded
     rows = (*KILL[:2], *operation(3, 0, "fail"), *KILL[2:], *operation(7, 0, "ok"))
     verdict = Availability(recovery=5).check(recorded(*rows))
     assert verdict.valid == "valid"
-    assert verdict.details["succeeded"]["during faults"] == {"ok": 0, "of": 1}
-    assert verdict.details["succeeded"]["without faults"] == {"ok": 1, "of": 1}
+    assert verdict.details["succeeded"]["begun during faults"] == {"ok": 0, "of": 1}
+    assert verdict.details["succeeded"]["begun without faults"] == {"ok": 1, "of": 1}
 
 
 def test_stats_count_by_function_and_outcome(recorded: Recorded) -> None:
