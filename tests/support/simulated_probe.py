@@ -124,9 +124,10 @@ class ConformanceProgram(asyncio.DatagramProtocol):
             return False
         return True
 
-    async def _measure_round_trips(self, name: str, count: int) -> list[float] | None:
+    async def _measure_round_trips(self, name: str, count: int, pause=0.0) -> list[float] | None:
         times = []
         for _ in range(count):
+            await asyncio.sleep(pause)
             began = self._ports.clock.monotonic_ns()
             if not await self._send_and_await_echo(name, "ping", 5.0):
                 return None

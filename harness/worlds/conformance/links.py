@@ -155,8 +155,10 @@ async def added_latency_is_accurate_and_spares_other_links(probes: ProbeClient) 
     for name in ("n2", "n3"):
         assert await probes.try_connect_nodes("n1", name, name)
     before = {name: await _measure_round_trip_ms(probes, name) for name in ("n2", "n3")}
+    # Any exchange is slower after 10 ms of silence, most of all on a virtual machine.
+    rested = await _measure_round_trip_ms(probes, "n2", pause_seconds=0.01)
     await probes.cluster.shape({("n1", "n2"): Shape(latency_ms=10.0)})
-    await _await_round_trip_time(probes, "n2", before["n2"] + 10.0, tolerance_ms=suite.EXACT_MS)
+    await _await_round_trip_time(probes, "n2", rested + 10.0, tolerance_ms=suite.EXACT_MS)
     await _await_round_trip_time(probes, "n3", before["n3"], tolerance_ms=suite.NOTHING_MS)
     await probes.cluster.shape({})
     await _await_round_trip_time(probes, "n2", before["n2"], tolerance_ms=suite.NOTHING_MS)
@@ -176,9 +178,9 @@ async def _await_round_trip_time(
     raise AssertionError(f"{took:.3f} ms, not {expected_ms:.3f} ms")
 
 
-async def _measure_round_trip_ms(probes: ProbeClient, name: str) -> float:
+async def _measure_round_trip_ms(probes: ProbeClient, name: str, pause_seconds: float = 0.0) -> float:
     """Return the 10th percentile of 50 round-trip times over n1's connection `name`."""
-    times: list[float] = await probes.ask("n1", "time_exchanges", name, 50)
+    times: list[float] = await probes.ask("n1", "time_exchanges", name, 50, pause_seconds)
     return statistics.quantiles(times, n=10)[0]
 
 

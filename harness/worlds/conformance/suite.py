@@ -102,10 +102,12 @@ def exchange(name, text, timeout):
         return False
     return True
 
-def time_exchanges(name, count):
+def time_exchanges(name, count, pause=0):
     # How long each takes, in milliseconds.
     times = []
     for _ in range(count):
+        if pause:
+            time.sleep(pause)
         began = time.perf_counter()
         if not exchange(name, "ping", 5.0):
             return None

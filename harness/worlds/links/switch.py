@@ -57,6 +57,9 @@ BATCH_PACKETS = 64
 """How many packets are read from one sender before the next sender's turn."""
 BUFFER_BYTES = 4 << 20
 
+_LONG_SLEEP_SECONDS, _WAKE_UP_SECONDS = 0.002, 0.0003
+"""A long sleep ends late, so the switch wakes this much earlier and then sleeps for the rest."""
+
 _ETH_P_ALL = 3
 """The protocol to bind to. With any other, the bridge takes the packet first and the socket sees nothing."""
 _ETH_P_ARP = 0x0806
@@ -250,7 +253,10 @@ class _PacketForwarder:
             self._held_packet_queues.find_next_release_time(),
             self._watcher.find_next_release_time(),
         )
-        return max(0.0, due - time.monotonic()) if due < math.inf else None
+        seconds = max(0.0, due - time.monotonic())
+        if seconds > _LONG_SLEEP_SECONDS:
+            seconds -= _WAKE_UP_SECONDS
+        return seconds if due < math.inf else None
 
     def deliver_due_packets(self) -> None:
         now = time.monotonic()
