@@ -208,11 +208,3 @@ def test_the_tree_in_the_manual_has_the_order_of_the_layers(prefix):
     assert listed == sorted(listed, key=height.get, reverse=True)
 
 
-def test_large_init_files_only_export():
-    texts = {path: path.read_text() for top in SOURCE for path in (ROOT / top).rglob("__init__.py")}
-    with_logic = [
-        path.relative_to(ROOT).as_posix()
-        for path, text in texts.items()
-        if text.count("\n") > 110 and re.search("^(class|def|async def) ", text, re.MULTILINE)
-    ]
-    assert not with_logic

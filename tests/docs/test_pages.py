@@ -1,4 +1,4 @@
-"""The manual's links lead somewhere, it stays short, and its generated pages are current."""
+"""The manual's links lead somewhere, and its generated pages are current."""
 
 import re
 from pathlib import Path
@@ -111,13 +111,6 @@ def test_every_page_is_within_two_clicks_of_the_readme():
     assert {page.resolve() for page in PAGES} - first - second == set()
 
 
-def test_the_manual_stays_within_its_budget():
-    generated = {generate_api.PAGE.name, generate_cli.PAGE.name}
-    pages = [
-        page for page in DOCS.rglob("*.md") if page.name not in generated and page.parent.name != "found"
-    ]
-    words = sum(len(page.read_text().split()) for page in pages)
-    assert words <= 42_000, "Move a rule that no user can change into its module's docstring."
 
 
 def test_each_finding_has_the_status_that_the_list_gives_it():

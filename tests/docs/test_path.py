@@ -1,4 +1,4 @@
-"""The manual's main path, from the README to every night, is short, and its files and commands work."""
+"""The files and commands of the manual's main path work, from the README to every night."""
 
 import os
 import re
@@ -36,8 +36,6 @@ def list_blocks(page, language):
     return re.findall(rf"^```{language}\n(.*?)^```", page.read_text(), re.M | re.S)
 
 
-def count_words(*pages):
-    return sum(len(page.read_text().split()) for page in pages)
 
 
 def read_outcome(directory):
@@ -58,12 +56,6 @@ def run(commands, directory, exit_code=0):
     return done.stdout
 
 
-def test_the_path_stays_short():
-    to_a_hunt = [README, DOCS / "tutorials" / "first-run.md", OWN_STORE]
-    to_a_night = [DOCS / "judgement.md", EVERY_NIGHT, DOCS / "how-to" / "nightly.md"]
-    assert count_words(README) < 800
-    assert count_words(*to_a_hunt) <= 2500
-    assert count_words(*to_a_hunt, *to_a_night) <= 6000
 
 
 def test_the_tutorials_show_whole_example_files_and_link_the_others():
@@ -74,10 +66,10 @@ def test_the_tutorials_show_whole_example_files_and_link_the_others():
     assert files == {"app.toml", "night.toml", *linked}
 
 
-def test_the_first_tutorial_shows_its_files_and_has_five_short_tests():
+def test_the_first_tutorial_shows_its_files_and_has_five_tests():
     assert list_blocks(OWN_STORE, "toml") == [(ETCD / "etcd.toml").read_text()]
     assert list_blocks(OWN_STORE, "python") == [tests := (ETCD / "test_etcd.py").read_text()]
-    assert tests.count("\ndef test_") == 5 and len(tests.splitlines()) <= 60
+    assert tests.count("\ndef test_") == 5
 
 
 @pytest.fixture

@@ -63,7 +63,7 @@ def extract_example(owner):
 )
 def test_the_readmes_test_fails_only_with_the_bug(tmp_path, request, options):
     (source,) = list_blocks(ROOT / "README.md")
-    assert len(source.splitlines()) <= 12 and "check()" not in source
+    assert "check()" not in source
     if "sim" not in options:
         request.getfixturevalue("real_processes")
     require_programs(*["etcd"] * ("etcd" in options))

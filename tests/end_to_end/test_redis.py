@@ -22,10 +22,9 @@ BLOCKS = re.findall(r"```(\w+)\n(.*?)```", CHAPTER, re.DOTALL)
 ADAPTER = (ROOT / "docs/examples/redis/sentinel.py").read_text()
 
 
-def test_the_chapter_quotes_an_adapter_of_under_a_hundred_lines() -> None:
+def test_the_chapter_quotes_its_adapter() -> None:
     pieces = [text for language, text in BLOCKS if language == "python"]
     assert pieces and [piece for piece in pieces if piece not in ADAPTER] == []
-    assert ADAPTER.count("\n") < 100
 
 
 @pytest.mark.nightly

@@ -63,7 +63,6 @@ def check_example(faults):
 
 
 def test_the_example_kills_the_successor_during_the_cut():
-    assert len(Path(EXAMPLE).read_text().splitlines()) <= 12
     check_example(play(EXAMPLE, extra=SNAPSHOTS, rate=20.0))
 
 

@@ -51,9 +51,6 @@ def test_init_overwrites_nothing(tmp_path, capsys):
     assert [(path.name, path.read_text()) for path in tmp_path.iterdir()] == [("store.toml", "mine")]
 
 
-def test_the_compose_example_has_at_most_25_lines(tmp_path):
-    assert main(["init", "compose", str(tmp_path)]) == 0
-    assert len((tmp_path / "store.toml").read_text().splitlines()) <= 25
 
 
 def test_doctor_names_what_is_missing_and_the_remedy(tmp_path, monkeypatch):

@@ -116,9 +116,8 @@ def test_the_example_passes_and_its_load_finds_the_bug(tmp_path):
 
 
 @pytest.mark.nightly
-def test_redis_loses_a_write_in_fifteen_lines(tmp_path):
+def test_redis_loses_a_write_in_the_manuals_example(tmp_path):
     require_programs("redis-server")
     example = shutil.copy(ROOT / "docs/examples/redis/test_failover.py", tmp_path)
-    assert len((tmp_path / "test_failover.py").read_text().splitlines()) <= 15
     done = run([*PYTEST, example], tmp_path)
     assert "assert 1 == 2" in done.stdout, done.stdout

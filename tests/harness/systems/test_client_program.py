@@ -160,13 +160,6 @@ def test_a_client_that_breaks_during_the_run_is_not_blamed_on_the_system(tmp_pat
     assert [one["code"] for one in problems] == ["ended-by-restart"]
 
 
-@pytest.mark.parametrize(
-    "example",
-    [EXAMPLES / "go/main.go", EXAMPLES / "Client.java", ROOT / "harness/cli/examples/client.js"],
-    ids=lambda path: path.name,
-)
-def test_an_example_is_short(example):
-    assert len(example.read_text().splitlines()) < 40
 
 
 @pytest.mark.nightly

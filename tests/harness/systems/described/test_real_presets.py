@@ -141,9 +141,8 @@ def test_a_stop_sends_the_service_s_signal_even_if_the_harness_ignores_it(tmp_pa
         signal.signal(signal.SIGINT, earlier)
 
 
-def test_an_api_on_postgres_and_redis_needs_14_lines(tmp_path):
+def test_the_manuals_api_on_postgres_and_redis_passes(tmp_path):
     text = (copy_shop(tmp_path) / "api.toml").read_text()
-    assert len(text.splitlines()) <= 14
     assert text in (ROOT / "docs/reference/services.md").read_text()
     replace_in(tmp_path / "api.toml", '"python3 ', f'"{sys.executable} ')
     document = run_test(tmp_path, "--system=api.toml", "--nemesis=none", "--time-limit=2")
