@@ -24,7 +24,7 @@ from splitbrain import _pytest_setup
 
 _pytest_setup.stop_assertion_rewriting()
 
-__version__ = "0.8.0"
+__version__ = "0.9.0"
 
 ROOT = Path(__file__).resolve().parents[1]
 """The directory that must be on `sys.path` for a process to import this package."""

@@ -19,7 +19,7 @@ from splitbrain.impl import program
 from splitbrain.impl.__main__ import main as proconsul
 from tests.surface import surface
 
-RELEASE = Path(__file__).with_name("0edbbeb3")
+RELEASE = Path(__file__).with_name("2e1fb4ce")
 
 
 def test_public_names_keep_their_signatures():

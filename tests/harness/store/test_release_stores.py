@@ -103,6 +103,8 @@ def test_a_store_keeps_its_verdicts_and_its_evidence(name, outcomes, evidence, p
         ("cd88f789", "hunt", 3, ["no liveness"] * 2 + ["valid"] * 6, ["not-recovered"] * 2),
         ("0edbbeb3", "programs", 1, ["invalid"] * 4 + ["valid"] * 4, [MISSING] * 2 + ["stale-read"] * 2),
         ("0edbbeb3", "hunt", 1, ["invalid"] * 3 + ["valid"], [MISSING] * 3),
+        ("2e1fb4ce", "programs", 1, ["invalid"] * 3 + ["valid"] * 4, ["diverged", MISSING, "stale-read"]),
+        ("2e1fb4ce", "night", 1, ["invalid"] * 2 + ["valid"], [MISSING] * 2),
     ],
 )
 def test_a_store_keeps_its_verdicts_and_its_keys(name, code, outcomes, keys, project):
@@ -129,6 +131,11 @@ def test_a_finished_hunt_is_not_resumed(project):
     assert "finished" in run("splitbrain hunt --resume --trust --store=../stores/hunt", code=64)
 
 
+@pytest.mark.parametrize("release", ["2e1fb4ce"])
+def test_a_finished_night_is_not_resumed(project):
+    assert "finished" in run("splitbrain night --resume --trust --store=../stores/night", code=64)
+
+
 @pytest.mark.parametrize(
     ("release", "arguments", "code", "expected"),
     [
@@ -142,6 +149,7 @@ def test_a_finished_hunt_is_not_resumed(project):
             1,
             "returned",
         ),
+        ("2e1fb4ce", "--trust ../stores/night/register-clock/20270109T151351/scenario.json", 0, "\nvalid: "),
     ],
 )
 def test_a_simulated_scenario_keeps_its_outcome(arguments, code, expected, project):
@@ -160,6 +168,8 @@ def test_a_simulated_scenario_keeps_its_outcome(arguments, code, expected, proje
         ("cd88f789", "scenarios/errors-script.json", 1, "“listed” failed: missing IDs"),
         ("0edbbeb3", "stores/programs/invariant-crash-images/20270105T184209/crash.image", 1, "missing IDs"),
         ("0edbbeb3", "stores/hunt/invariant-scenario/20270105T184324/script.json", 1, "missing IDs"),
+        ("2e1fb4ce", "stores/programs/invariant-crash-images/20270109T151121/crash.image", 1, "missing IDs"),
+        ("2e1fb4ce", "stores/night/invariant-silent-kill/20270109T151244/scenario.json", 1, "missing IDs"),
     ],
 )
 def test_a_failure_of_real_processes_returns(name, code, expected, real_processes, project):
@@ -175,18 +185,19 @@ def test_a_failure_of_real_processes_returns(name, code, expected, real_processe
         ("ca1da9bf", "splitbrain replay --trust kept-failures/never-saved", 0),
         ("ca1da9bf", "splitbrain replay --trust --bisect kept-failures/never-saved --setting=SAVE=never", 1),
         ("cd88f789", "pytest -q kept-failures/ignored-errors", 0),
+        ("2e1fb4ce", "splitbrain replay --trust kept-failures/lost-orders", 1),
     ],
-    ids=["open", "fixed", "back-again", "open-of-format-2"],
+    ids=["open", "fixed", "back-again", "open-of-format-2", "needs-silent-kill"],
 )
 def test_a_kept_failure_keeps_its_exit_code(command, code, real_processes, project):
     run(command, code=code)
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("release", ["0edbbeb3"])
+@pytest.mark.parametrize("release", ["2e1fb4ce"])
 def test_the_programs_of_the_last_release_work(real_processes, project, tmp_path):
     path = os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"]])
     environment = os.environ | {"PATH": path, "TMPDIR": str(tmp_path)}
     output = subprocess.check_output(["bash", "run.sh"], env=environment, text=True)
     codes = re.findall(r"^want (\d+) got (\d+)", output, re.M)
-    assert len(codes) == 9 and all(want == got for want, got in codes), output
+    assert len(codes) == 10 and all(want == got for want, got in codes), output

@@ -27,7 +27,17 @@ from splitbrain.impl import bugs
 from tests.support.imports import sources
 from tests.support.releases import RELEASES, unpack_programs
 
-COMMITS = "ba1630d", "d0c180e", "2eba0c2", "1ef762c", "3d3b6103", "ca1da9bf", "cd88f789", "0edbbeb3"
+COMMITS = (
+    "ba1630d",
+    "d0c180e",
+    "2eba0c2",
+    "1ef762c",
+    "3d3b6103",
+    "ca1da9bf",
+    "cd88f789",
+    "0edbbeb3",
+    "2e1fb4ce",
+)
 PACKAGE = "harness/store/upgrade/"
 HUNT = RELEASES / "0edbbeb3/stores/hunt"
 SIMULATED = RELEASES / "0edbbeb3/stores/programs/register-partition/20270105T184444"
