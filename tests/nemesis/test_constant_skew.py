@@ -3,6 +3,7 @@
 import asyncio
 import time
 from random import Random
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -11,6 +12,7 @@ from splitbrain.harness.systems import Options
 from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds.conformance import ProbeClient
 from splitbrain.harness.worlds.netns.cluster import Netns
+from splitbrain.harness.worlds.real.cluster import CLOCK_CAPABILITIES
 from splitbrain.nemesis.clock import ClockNemesis
 from tests.nemesis.probe_system import ProbeSystem
 from tests.support.privileges import require_real_processes
@@ -50,3 +52,17 @@ def test_clocks_stay_a_minute_apart_across_restarts_and_heals(tmp_path):
             await cluster.close()
 
     asyncio.run(main())
+
+
+def test_the_heal_of_a_strobe_is_recorded_as_a_jump_back():
+    """The clock may be at the top of its swing, which delays the timers that were set there."""
+
+    async def main():
+        cluster = AsyncMock(nodes=NODES, capabilities=CLOCK_CAPABILITIES)
+        environment = Environment(cluster, ProbeSystem(), Options(NODES, servers=3), Random(1))
+        nemesis = ClockNemesis()
+        strobe = {"clocks": {"n1": {"strobe": 30.0, "period": 0.5}}}
+        await nemesis.invoke(environment, Operation("start-clock", strobe))
+        return await nemesis.invoke(environment, Operation("stop-clock"))
+
+    assert asyncio.run(main()) == {"set_back": {"n1": 30.0}}

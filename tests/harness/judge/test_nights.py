@@ -81,6 +81,8 @@ GOOD_HUNT = build_hunt(build_trial("valid", "kill db"))
         ([build_unrun("skipped")], [], "unknown", [UNRUN, "excluded"]),
         ([build_unrun("skipped", "", PASS.system)], [], "valid", ["excluded"]),
         ([build_unrun("interrupted")], [], "unknown", ["unfinished"]),
+        ([replace(build_run("valid"), state="interrupted")], [], "unknown", ["unfinished"]),
+        ([build_unrun("done")], [], "unknown", ["unfinished"]),
         ([build_run("invalid", is_open=True)], [], "valid", []),
         ([build_run("unknown"), build_run("invalid")], [], "invalid", ["failed", "no-verdict"]),
     ],

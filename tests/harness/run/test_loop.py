@@ -612,13 +612,14 @@ def test_final_operations_that_retry_do_not_flood_a_node_that_is_down(
     assert 10 < reads < 100
 
 
+@pytest.mark.parametrize("error", [Refused, Indeterminate])
 def test_a_node_whose_final_reads_never_succeed_is_a_problem(
-    bench: Bench, monkeypatch: pytest.MonkeyPatch
+    bench: Bench, monkeypatch: pytest.MonkeyPatch, error: type[Exception]
 ) -> None:
     async def refuse_on_n2(kv: KV, operation: Operation) -> Any:
         assert isinstance(operation.process, int)
         if "final" in bench.observer.phases and bench.test.get_node_of_thread(operation.process) == "n2":
-            raise Refused("the index is broken")
+            raise error("the index is broken")
 
     monkeypatch.setattr("splitbrain.harness.run.final_phase.FINAL_TIMEOUT", 1.0)
     bench.workload.perform = refuse_on_n2

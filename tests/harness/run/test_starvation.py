@@ -1,6 +1,7 @@
 """Saturated processors put only those outages in doubt that the nodes' waits can explain."""
 
 import os
+from types import SimpleNamespace
 
 import pytest
 
@@ -8,13 +9,16 @@ from splitbrain.checkers.evidence.checker import EvidenceForPass
 from splitbrain.checkers.evidence.operations import OperationsRecover
 from splitbrain.checkers.promised_service import PromisedService
 from splitbrain.checkers.service import ServiceOverTime
+from splitbrain.harness.judge.doubts import CROWDED, OVERLOADED
 from splitbrain.harness.records.availability import AvailabilityPromise
 from splitbrain.harness.run.checking import check_history_on_shared_machine
 from splitbrain.harness.run.crowding import CpuLoadMonitor
+from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.run.starvation import Starvation
 from splitbrain.harness.store import samples
 from splitbrain.harness.store.samples import Sample
 from splitbrain.harness.systems import Options
+from splitbrain.harness.verdict import Evidence, Verdict
 from splitbrain.harness.worlds.node import usage
 from tests.support.absences import NODES, build_history, down, lose
 
@@ -57,6 +61,19 @@ def test_a_doubt_covers_only_what_the_waits_explain(monkeypatch, kind, waiting_b
     results = check_history_on_shared_machine(history, [checker], [], False, monitor)
     rechecked = check_history_on_shared_machine(history, [checker], results.problems, False, None)
     assert results.outcome == rechecked.outcome == outcome
+
+
+def test_a_proven_outage_leaves_the_doubt_on_work_that_the_load_may_have_delayed(monkeypatch):
+    monkeypatch.setattr(CpuLoadMonitor, "was_saturated", lambda _: True)
+    outage_checker, history = build_outage("mid-run", 12)
+    evidence = [Evidence(summary="", kind="not-empty")]
+    unfinished = Verdict(checker="invariant", valid="invalid", summary="", evidence=evidence)
+    checkers = [outage_checker, SimpleNamespace(name="invariant", check=lambda _: unfinished)]
+    monitor = CpuLoadMonitor()
+    monitor.samples = {"n2": [Sample(at, at + 1, 0, 0.1, 0.05, 4, 9, 0.001) for at in range(17)]}
+    overload = Problem("crowded", CROWDED, code="saturated", status=OVERLOADED)
+    results = check_history_on_shared_machine(history, checkers, [overload], False, monitor)
+    assert [one.valid for one in results.verdicts if one.checker == "invariant"] == ["unknown"]
 
 
 @pytest.mark.parametrize(("waiting", "is_explained"), [(None, True), (0.0, False)])

@@ -18,7 +18,7 @@ from splitbrain.harness.campaigns.night.runs import _find_repeating_error
 from splitbrain.harness.campaigns.night.work import EntryJob
 from splitbrain.harness.crash_images import search
 from splitbrain.harness.crash_images.triage import Triage
-from splitbrain.harness.history import History, Op
+from splitbrain.harness.history import COMPARE, NEMESIS, History, Op
 from splitbrain.harness.judge import hunts
 from splitbrain.harness.judge.judgement import judge_run
 from splitbrain.harness.judge.nights import judge_night
@@ -129,6 +129,15 @@ def test_only_what_is_missing_is_doubted(checker, kind, outcome):
     problem = store.ProblemRecord(kind="interrupted", message="", code=CUT_OFF)
     assert judge_run(History([]), verdicts, [problem]).outcome == outcome
     assert judge_run(History([]), verdicts, []).outcome == "invalid"
+
+
+def test_a_loss_that_the_final_reads_have_shown_stays_a_failure():
+    evidence = [Evidence(summary="", operations=[], kind="lost")]
+    verdicts = [Verdict(checker="delivery", valid="invalid", summary="", evidence=evidence)]
+    problem = store.ProblemRecord(kind="interrupted", message="", code=CUT_OFF)
+    # The replicas are compared after the final reads.
+    comparison = [Op(index=number, time=number, process=NEMESIS, type="info", f=COMPARE) for number in (0, 1)]
+    assert judge_run(History(comparison), verdicts, [problem]).outcome == "invalid"
 
 
 @pytest.mark.parametrize(("details", "outcome"), [({OUTAGE_PROVEN_AT: 9}, "no liveness"), ({}, "unknown")])
