@@ -7,25 +7,6 @@ box=()     # the prefix that runs a command in namespaces of its own
 minimal=() # the prefix that runs a command in the minimal Debian
 
 is_root() { [ "$(id -u)" = 0 ]; }
-step() { printf '\n=== %s (at %d s)\n' "$1" "$SECONDS"; }
-
-lower_priority() { renice --priority 10 --pid "$BASHPID" >/dev/null || true; }
-
-# Starts a function in the background.
-declare -A job_ids
-start() {
-    "$@" &>"$work/$1.log" &
-    job_ids[$1]=$!
-}
-
-# Shows the output of a function when it has ended, and fails if it did. Does nothing unless it was started.
-await() {
-    [ -v "job_ids[$1]" ] || return 0
-    wait "${job_ids[$1]}"
-    unset "job_ids[$1]"
-    cat "$work/$1.log"
-    rm "$work/$1.log"
-}
 
 install_packages() {
     DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$@" >/dev/null
@@ -109,7 +90,7 @@ create_user() {
     as_user=(
         setpriv --reuid="$account" --regid="$(id -g "$account")" --init-groups --pdeathsig=keep
         env -i --default-signal=INT,QUIT
-        HOME="$home" USER="$account" LOGNAME="$account" PATH="$work/bin:/usr/bin:/bin:/usr/local/bin" "${kept[@]}"
+        HOME="$home" USER="$account" LOGNAME="$account" PATH="$work/bin:/usr/bin:/bin:/usr/local/bin:/usr/sbin" "${kept[@]}"
     )
 }
 
@@ -143,13 +124,18 @@ follow_readme() {
         install) "${minimal[@]}" "${as_user[@]}" bash -euxc "$(sed 1q <<<"$commands")" ;;
         run)
             "${box[@]}" "${minimal[@]}" "${as_user[@]}" env -u SPLITBRAIN_ROOT_TESTS -u SPLITBRAIN_NIGHTLY \
-                SPLITBRAIN_SKIPPED_TESTS="$skipped_tests" bash -euxc "$(sed 1d <<<"$commands")"
+                bash -euxc "$(sed 1d <<<"$commands")"
             ;;
     esac
+}
+
+# uv installs several times as fast as pip. Its links to its cache would make environments share their files.
+uv_install() {
+    online "$work/uv/bin/uv" pip install -q --link-mode=copy --python "$@"
 }
 
 # Creates an environment that is used once, so most of its modules need no bytecode.
 install_into() {
     online python3 -m venv --without-pip "$1"
-    online "$checkout/.venv/bin/pip" --python "$1" install -q --no-compile -c requirements.lock "${@:2}"
+    uv_install "$1" -c requirements.lock "${@:2}"
 }

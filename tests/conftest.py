@@ -13,6 +13,7 @@ from collections import Counter
 from contextlib import ExitStack, suppress
 from fnmatch import fnmatchcase
 from functools import cache
+from itertools import compress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -21,7 +22,7 @@ from hypothesis import HealthCheck, Phase, settings
 
 from splitbrain.harness.kernels import dispatch
 from splitbrain.harness.workers import capacity
-from tests.support import campaigns, capabilities, privileges, tiers
+from tests.support import campaigns, capabilities, durations, failed_files, parts, privileges, skips, tiers
 
 HERE = Path(__file__).parent
 BEGAN = time.monotonic()
@@ -96,9 +97,16 @@ def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
 
 
 def pytest_addoption(parser):
+    parser.addoption("--tier", choices=("quick",), help="run only the tests of tests/quick.txt")
+    parser.addoption("--part", metavar="K/N", help="run the Kth of N equal parts of the tests")
     parser.addoption(
-        "--tier", choices=("quick", "rest"), help="run one part of the tests that are not `alone`"
+        "--gate",
+        action="store_true",
+        help="run the tests that are fast, new or in tests/gate.txt, and --part",
     )
+    parser.addoption("--record-durations", metavar="FILE", help="append each test's time to this file")
+    parser.addoption("--keep-failed", metavar="DIRECTORY", help="copy the files of failed tests there")
+    parser.addoption("--listed-skips", action="store_true", help="fail a skip that tests/skips.txt lacks")
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -118,6 +126,12 @@ def pytest_configure(config: pytest.Config) -> None:
     else:
         dispatch.disable_interpreter()  # child processes do interpret
     config.pluginmanager.register(capabilities.SkipWithoutCapability())
+    if path := config.getoption("record_durations", None):
+        config.pluginmanager.register(durations.DurationRecorder(path))
+    if directory := config.getoption("keep_failed", None):
+        config.pluginmanager.register(failed_files.KeepFailedFiles(directory))
+    if config.getoption("listed_skips", False):
+        config.pluginmanager.register(skips.FailUnlistedSkips())
     config.addinivalue_line(
         "markers", f"nightly(keep=0): needs {NIGHTLY}=1, except for its first `keep` cases"
     )
@@ -225,9 +239,14 @@ def _may_leave_files_open(item):
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """Skip the files outside `--tier` or `-m alone` without importing them, which takes a while."""
-    if (tier := config.getoption("tier", None)) and collection_path.match("test_*.py"):
-        return not tiers.has_file(tier, collection_path.relative_to(HERE).as_posix()) or None
+    """Skip the files outside `--tier`, `--part` or `-m alone` without importing them, which takes a while."""
+    if config.getoption("tier", None) and collection_path.match("test_*.py"):
+        return collection_path.relative_to(HERE).as_posix() not in tiers.read_quick_tier() or None
+    part = _get_part(config)
+    if part and not config.getoption("gate", False) and collection_path.match("test_*.py"):
+        file = collection_path.relative_to(HERE.parent).as_posix()
+        if parts.find_part(file, part[1]) != part[0]:
+            return True
     if config.option.markexpr != "alone" or collection_path.suffix != ".py":
         return None
     return "pytest.mark.alone" not in collection_path.read_text() or None
@@ -245,16 +264,38 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         elif tier == "quick" and not item.get_closest_marker("xdist_group"):
             # Its files are short, and each further worker would repeat their fixtures and lazy imports.
             item.add_marker(pytest.mark.xdist_group(name))
+        is_required = not tier and parts.is_in_gate_list(durations.get_test_id(item))
         if (nightly := item.get_closest_marker("nightly")) and NIGHTLY not in os.environ:
             function = item.nodeid.partition("[")[0]
             cases[function] += 1
-            if cases[function] > nightly.kwargs.get("keep", 0):
+            if cases[function] > nightly.kwargs.get("keep", 0) and not is_required:
                 item.add_marker(pytest.mark.skip(reason=f"takes long: {NIGHTLY}=1 runs it"))
-    if tier:
-        selected = [item for item in tiers.select(tier, items) if not item.get_closest_marker("alone")]
-        config.hook.pytest_deselected(items=list(set(items).difference(selected)))
-        items[:] = selected
-    items.sort(key=lambda item: not any(mark.args[0] in GROUPS for mark in item.iter_markers("xdist_group")))
+    selected = _select(config, items)
+    config.hook.pytest_deselected(items=list(set(items).difference(selected)))
+    items[:] = sorted(selected, key=_rank)
+
+
+def _select(config, items):
+    if config.getoption("tier", None):
+        return [item for item in tiers.select(items) if not item.get_closest_marker("alone")]
+    is_gate, part = config.getoption("gate", False), _get_part(config)
+    test_ids = [durations.get_test_id(item) for item in items]
+    if is_gate and _has_all_tests(config) and (unmatched := parts.list_unmatched_gate_lines(test_ids)):
+        raise pytest.UsageError(f"tests/gate.txt: no test begins with {unmatched[0]}")
+    chosen = (parts.is_selected(test_id, part, is_gate=is_gate) for test_id in test_ids)
+    return list(compress(items, chosen))
+
+
+def _get_part(config):
+    text = config.getoption("part", None)
+    return parts.parse_part(text) if text else None
+
+
+def _rank(item):
+    """Return a key that sorts the groups first, after the quick tier's one long test."""
+    is_main_job = item.config.getoption("tier", None) and item.path.name == "test_promises_kept.py"
+    is_grouped = any(mark.args[0] in GROUPS for mark in item.iter_markers("xdist_group"))
+    return not is_main_job, not is_grouped
 
 
 @cache

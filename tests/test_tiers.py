@@ -1,4 +1,4 @@
-"""The quick tier has a test of every package, and the two tiers together have every test."""
+"""The quick tier has a test of every package."""
 
 import re
 from types import SimpleNamespace
@@ -31,7 +31,7 @@ def test_each_package_is_used_by_a_file_of_the_quick_tier():
 def test_the_main_job_is_in_the_quick_tier():
     name, test = "end_to_end/test_promises_kept.py", "test_proconsul_keeps_its_promises_under"
     assert f"def {test}(" in (ROOT / "tests" / name).read_text()
-    assert tiers.has_test("quick", name, test)
+    assert tiers.has_test(name, test)
 
 
 def test_the_list_names_only_what_exists():
@@ -48,23 +48,18 @@ def use_list(tmp_path, monkeypatch):
     return tiers.LIST.write_text
 
 
-def test_each_test_is_in_one_tier_and_those_of_kernels_in_both(use_list):
-    use_list("test_a.py\ntest_b.py\n    except Slow\n    first 1 of test_cases\ncheckers/test_c.py\n")
-    expected = {
-        "test_a.py::test_it": ["quick"],
-        "test_b.py::test_it": ["quick"],
-        "test_b.py::Slow::test_it": ["rest"],
-        "test_b.py::test_cases[a::b]": ["quick"],
-        "test_b.py::test_cases[c]": ["rest"],
-        "test_new.py::test_it": ["rest"],
-        "checkers/test_c.py::test_it": ["quick", "rest"],
+def test_the_tier_has_the_listed_files_without_their_slow_tests(use_list):
+    use_list("test_a.py\ntest_b.py\n    except Slow\n    first 1 of test_cases\n")
+    is_quick = {
+        "tests/test_a.py::test_it": True,
+        "tests/test_b.py::test_it": True,
+        "tests/test_b.py::Slow::test_it": False,
+        "tests/test_b.py::test_cases[a::b]": True,
+        "tests/test_b.py::test_cases[c]": False,
+        "tests/test_new.py::test_it": False,
     }
-    found = {test: [] for test in expected}
-    for tier in ("quick", "rest"):
-        collected = [test for test in expected if tiers.has_file(tier, test.partition("::")[0])]
-        for item in tiers.select(tier, [SimpleNamespace(nodeid=f"tests/{test}") for test in collected]):
-            found[item.nodeid.removeprefix("tests/")].append(tier)
-    assert found == expected
+    selected = {item.nodeid for item in tiers.select([SimpleNamespace(nodeid=test) for test in is_quick])}
+    assert {test: test in selected for test in is_quick} == is_quick
 
 
 def test_a_wrong_line_is_refused_with_its_number(use_list):

@@ -5,21 +5,13 @@ equal parts, so that several machines or nights can share them.
 """
 
 import os
-import re
 
-import pytest
+from tests.support.parts import parse_part
 
 IS_NIGHTLY = bool(os.environ.get("SPLITBRAIN_NIGHTLY"))
 
 
-def parse_slice(text):
-    match = re.fullmatch(r"(\d+)/(\d+)", text)
-    if match is None or not 1 <= int(match[1]) <= int(match[2]):
-        raise pytest.UsageError(f"SPLITBRAIN_SLICE={text}: write K/N with K from 1 to N, such as 3/40")
-    return int(match[1]), int(match[2])
-
-
-_SLICE, _SLICES = parse_slice(os.environ.get("SPLITBRAIN_SLICE") or "1/1")
+_SLICE, _SLICES = parse_part(os.environ.get("SPLITBRAIN_SLICE") or "1/1")
 
 
 def examples(default, nightly):

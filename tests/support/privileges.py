@@ -4,7 +4,7 @@ A test of something that only root may do calls `require_root`. The other guards
 capabilities.py skips a test that fails for lack of what the product needs. They save the time until it fails.
 
 If SPLITBRAIN_ROOT_TESTS names a file, the id of each test whose reason to skip contains "needs root" is
-appended to it, and `pytest @FILE` runs exactly those. SPLITBRAIN_SKIPPED_TESTS gets every skipped test.
+appended to it, and `pytest @FILE` runs exactly those.
 """
 
 import os
@@ -13,6 +13,8 @@ import sys
 from pathlib import Path
 
 import pytest
+
+from tests.support.durations import get_test_id
 
 LIST = "SPLITBRAIN_ROOT_TESTS"
 CAPABLE = "SPLITBRAIN_CAPABLE_MACHINE"
@@ -98,17 +100,14 @@ def _skip_for_capability(reason):
 
 
 def record(item, report):
-    """Append a skipped test to the lists."""
-    if not isinstance(report.longrepr, tuple):
-        return
-    for variable, reason in ((LIST, _REASON), ("SPLITBRAIN_SKIPPED_TESTS", "")):
-        if variable in os.environ and reason in report.longrepr[2]:
-            append_test_id(os.environ[variable], item)
+    """Append a test to root's list if it has skipped for lack of root."""
+    if isinstance(report.longrepr, tuple) and LIST in os.environ and _REASON in report.longrepr[2]:
+        append_test_id(os.environ[LIST], item)
 
 
 def append_test_id(path, item):
     with open(path, "a") as file:
-        file.write(f"{item.parent.nodeid}::{item.name}\n")  # pytest-xdist adds the group to `item.nodeid`
+        file.write(f"{get_test_id(item)}\n")
 
 
 def summarize_missing_real_processes(skipped_reports):

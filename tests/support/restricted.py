@@ -68,7 +68,7 @@ def main():
         sys.exit(f"usage: python -m tests.support.restricted {'|'.join(restrictions)} COMMAND...")
     restrictions[sys.argv[1]]()
     # These skips are expected, and CI must not run them again.
-    for name in ("CAPABLE_MACHINE", "ROOT_TESTS", "SKIPPED_TESTS", "CAPABILITY_TESTS"):
+    for name in ("CAPABLE_MACHINE", "ROOT_TESTS", "CAPABILITY_TESTS"):
         os.environ.pop(f"SPLITBRAIN_{name}", None)
     os.execvp(sys.argv[2], sys.argv[2:])
 

@@ -1,7 +1,6 @@
-"""Divides the tests between `--tier=quick`, which is the README's command, and `--tier=rest`.
+"""Chooses the tests of `--tier=quick`, which is the README's command. tests/quick.txt lists them.
 
-tests/quick.txt lists the quick tier. That tier has no time to compile kernels. So it interprets them, and the
-other tier repeats the tests of the kernels with compiled code.
+That tier has no time to compile kernels, so it interprets them. CI also runs its tests with compiled code.
 """
 
 import re
@@ -10,9 +9,8 @@ from functools import cache
 from pathlib import Path
 
 LIST = Path(__file__).parents[1] / "quick.txt"
-BUDGET_SECONDS = 150
+BUDGET_SECONDS = 75
 
-_OF_KERNELS = ("checkers/", "harness/history/")
 _SLOW_TEST = re.compile(r"\s+(?:except|first (\d+) of) (\w+)")
 
 
@@ -32,27 +30,18 @@ def read_quick_tier():
     return files
 
 
-def has_file(tier, name):
-    """Return whether the tier has some test of the file `name`, which is relative to tests/."""
-    slow_tests = read_quick_tier().get(name)
-    if tier == "quick":
-        return slow_tests is not None
-    return slow_tests != {} or name.startswith(_OF_KERNELS)
-
-
-def has_test(tier, name, test, case=0):
+def has_test(name, test, case=0):
     """Return whether the tier has a test. `case` is the position of its parameters, from 0."""
     slow_tests = read_quick_tier().get(name)
-    is_quick = slow_tests is not None and (test not in slow_tests or case < slow_tests[test])
-    return is_quick if tier == "quick" else not is_quick or name.startswith(_OF_KERNELS)
+    return slow_tests is not None and (test not in slow_tests or case < slow_tests[test])
 
 
-def select(tier, items):
+def select(items):
     """Return the items that the tier has."""
     cases, selected = Counter(), []
     for item in items:
         name, test = re.match(r"(?:tests/)?(.*?)::(\w+)", item.nodeid).groups()
-        if has_test(tier, name, test, cases[name, test]):
+        if has_test(name, test, cases[name, test]):
             selected.append(item)
         cases[name, test] += 1
     return selected

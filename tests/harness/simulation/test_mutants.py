@@ -1,6 +1,6 @@
 """Every known bug is found in a whole agent by the kind of check that it should be found by.
 
-By default those that a few seeds find; SPLITBRAIN_NIGHTLY=1 looks for all, as long as the catalogue says.
+Each is sought in as many seeds as the catalogue says, and the search ends at the first that finds it.
 Three were found, shrunk, and kept in `tests/support/mutants/found/`; when the agent's timing changes they may
 have to be found again: `python -m benchmarks.simulated_mutants --names NAME`.
 """
@@ -20,9 +20,6 @@ from splitbrain.harness.simulation.sweep import run_seed
 from tests.support import campaigns
 from tests.support.mutants.catalogue import KEPT, MUTANTS, Mutant
 
-FEW = 16
-"""Seeds that are tried by default. One of four finds the shyest of QUICK, and which one changes with the
-agent's timing."""
 CLEAN = 1
 """Seeds that have to find nothing by default."""
 
@@ -33,19 +30,19 @@ QUICK = (
     "ReadsWithoutQuorum",
     "SkipsLogFreshness",
 )
-"""Those that so many seeds have to find."""
+"""The bugs whose runs are also tried on the unchanged agent by day."""
 
 FOUND = Path(__file__).parents[2] / "support" / "mutants" / "found"
 
 
 @pytest.mark.parametrize(
     "mutant",
-    campaigns.cases(MUTANTS, lambda one: one.name in QUICK),
+    MUTANTS,
     ids=lambda mutant: mutant.name,
 )
 def test_a_known_bug_is_found(mutant: Mutant) -> None:
     failures = []
-    for seed in range(mutant.seeds if campaigns.IS_NIGHTLY else FEW):
+    for seed in range(mutant.seeds):
         failures.append(run_seed(mutant.plan(), mutant.workload, seed).failure)
         if (failures[-1] or "").startswith(mutant.finds):
             return
