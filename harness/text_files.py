@@ -38,7 +38,8 @@ class UnsupportedEncoding(Exception):
 def decode_text(path: Path, data: bytes, warnings: list[str] | None = None) -> str:
     """Decode a file's content from UTF-8, UTF-16, UTF-32 or Windows-1252. Raises UnsupportedEncoding.
 
-    Windows-1252 is a guess, because it fits almost any bytes, so a warning is appended to `warnings`.
+    Windows-1252 fits almost any bytes. So it is used only if charset-normalizer names it for the lines that
+    are not ASCII, and a warning is appended to `warnings`.
     """
     # charset-normalizer judges by statistics, and mistakes some short files in each form of Unicode. The
     # first bytes name that form with certainty.
@@ -48,13 +49,15 @@ def decode_text(path: Path, data: bytes, warnings: list[str] | None = None) -> s
         line = error.object.count(b"\n", 0, error.start) + 1
     from charset_normalizer import from_bytes  # slow to import, and nodes lack it
 
-    match = from_bytes(data, cp_isolation=[_WINDOWS], threshold=math.inf).best()
-    with suppress(UnicodeDecodeError):  # the library tries only parts of a large file
-        if match is not None and "\0" not in (text := str(match)):
+    with suppress(UnicodeDecodeError):
+        if "\0" not in (text := data.decode(_WINDOWS)):
             if _has_unicode(data):  # one letter could become two different values
                 raise UnsupportedEncoding(
                     path, line, "not UTF-8, although other parts of the file are Unicode"
                 )
+            sample = b"\n".join(one for one in data.splitlines() if not one.isascii())
+            if not any(_WINDOWS in match.could_be_from_charset for match in from_bytes(sample)):
+                raise UnsupportedEncoding(path, line, "not UTF-8, and its encoding cannot be told")
             if warnings is not None:
                 warnings.append(f"{path}:{line}: not UTF-8; the file is read as Windows-1252")
             return text

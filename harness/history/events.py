@@ -244,6 +244,7 @@ def _read_error_codes(fields: FieldRoles, types: Column) -> dict[int, tuple[Any,
                 cells.update(zip(rows.tolist(), column[rows], strict=True))
                 fields.unused.remove(name)
     codes, statuses = found
+    codes = {at: code.removeprefix(":") for at, code in codes.items()}  # EDN has keywords
     return {at: (codes.get(at), statuses.get(at)) for at in codes | statuses}
 
 
@@ -590,13 +591,36 @@ def _reclassify_refused_operations(table: EventTable, invocation_positions: Inte
     rows = np.flatnonzero(is_false & table.type.is_in("ok"))
     rows = rows[(invocation_positions[rows] < 0) | ~is_false[invocation_positions[rows]]]
     table.type[rows[table.f[rows].is_in(*TRIES)]] = "fail"
-    is_mismatch = table.error.is_in(ErrorCode.MISMATCH, f":{ErrorCode.MISMATCH}") & table.type.is_in("fail")
+    is_failed_cas = table.type.is_in("fail") & table.f.is_in("cas")
+    is_mismatch = table.error.test(words.is_mismatch, is_failed_cas)
     is_mismatch[rows] = ~table.error[rows].test(bool)  # Go returns false beside any error
     for source in table.source[is_mismatch & table.f.is_in("cas")].tolist():
         table.codes.setdefault(source, (ErrorCode.MISMATCH, None))
+    if table.compares_versions:
+        _drop_mismatches(table)
+    _warn_of_possible_mismatches(table, is_failed_cas)
     if len(unknown := rows[table.f[rows].is_in(*AMBIGUOUS_IF_FALSE)]):
         table.type[unknown] = "info"
         table.warn(f"{len(unknown)} writes ended as ok, and with false: whether they happened is unknown")
+
+
+def _drop_mismatches(table: EventTable) -> None:
+    mismatches = [source for source, (code, _) in table.codes.items() if code == ErrorCode.MISMATCH]
+    for source in mismatches:
+        del table.codes[source]
+    if mismatches:
+        table.warn("failed compare-and-sets are not checked, because they may have seen only another version")
+
+
+def _warn_of_possible_mismatches(table: EventTable, is_failed_cas: Mask) -> None:
+    """Name the errors that speak of a comparison, and that may be about a version instead of the value."""
+    errors = table.error[is_failed_cas].number()[0]
+    texts = [_to_optional_string(error) or "" for error in errors if not words.is_mismatch(error)]
+    if suspects := dict.fromkeys(text[:36] for text in texts if words.is_about_comparison(text)):
+        table.warn(
+            f"compare-and-sets with these errors are not checked: {format_field_list(map(repr, suspects))}. "
+            "If each failed one has seen another value, pass --failed-cas=observed"
+        )
 
 
 def is_transaction(value: Any) -> bool:

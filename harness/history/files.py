@@ -5,6 +5,7 @@ from __future__ import annotations
 import codecs
 import gzip
 import io
+import json
 import os
 import zlib
 from pathlib import Path
@@ -143,9 +144,19 @@ def convert_to_utf8(path: Path, data: bytes, warnings: list[str]) -> bytes:
     if data[257:263] in (b"ustar\0", b"ustar "):
         raise BrokenHistory(path, 1, "no history, but a tar archive: unpack it")
     try:
-        return normalize(text_files.decode_text(path, data, warnings).encode())
+        return normalize(text_files.decode_text(path, _drop_cut_character(data), warnings).encode())
     except text_files.UnsupportedEncoding as error:
         raise BrokenHistory(path, error.line, error.why) from error
+
+
+def _drop_cut_character(data: bytes) -> bytes:
+    """Return the data without the part of a character in which an unfinished JSON or EDN record ends."""
+    if data.endswith(b"\n"):
+        return data
+    decoder = codecs.getincrementaldecoder(json.detect_encoding(data))(errors="replace")
+    last_line = decoder.decode(data).rpartition("\n")[2]
+    rest, _ = decoder.getstate()
+    return data.removesuffix(rest) if last_line.lstrip().startswith("{") else data
 
 
 def normalize(data: bytes) -> bytes:

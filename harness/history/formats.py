@@ -31,6 +31,7 @@ import msgspec
 import numpy as np
 
 from splitbrain.harness.history import (
+    INFO,
     NOTHING,
     OK,
     PLAIN,
@@ -42,6 +43,7 @@ from splitbrain.harness.history import (
     files,
     json_text,
     native,
+    words,
 )
 from splitbrain.harness.history.absent_results import describe_absent_results, has_results_of
 from splitbrain.harness.history.json_array import write_json
@@ -305,11 +307,12 @@ def _parse_jepsen_log(path: Path, text: str) -> ParsedRecords:
 def _copy_written_values_to_invocations(history: History) -> History:
     """Return a history in which each write that was invoked without a value has the value of its completion.
 
-    Knossos does the same in its function `complete`.
+    Knossos does the same in its function `complete`. A timeout's value counts too, because a client that
+    chooses the value itself has no other event to record it in.
     """
     operations, values = history.operations, history.values
     writes = np.array([f in events.WRITES for f in history.fs] or [False])[operations.f]
-    writes &= (operations.outcome == OK) & (values.first == NOTHING)[operations.invoke]
+    writes &= np.isin(operations.outcome, (OK, INFO)) & (values.first == NOTHING)[operations.invoke]
     begun, ended = operations.invoke[writes], operations.complete[writes]
     silent = values.kind[begun] == PLAIN
     silent &= (values.kind[ended] != PLAIN) | (values.first[ended] != NOTHING)
@@ -317,7 +320,8 @@ def _copy_written_values_to_invocations(history: History) -> History:
         return history
     ops = list(history.ops)
     for invoke, complete in zip(begun[silent].tolist(), ended[silent].tolist(), strict=True):
-        if not isinstance(ops[complete].value, bool):
+        is_error = ops[complete].type == "info" and words.is_failure(ops[complete].value)
+        if not (isinstance(ops[complete].value, bool) or is_error):
             ops[invoke] = msgspec.structs.replace(ops[invoke], value=ops[complete].value)
     return History(
         ops,

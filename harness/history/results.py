@@ -107,11 +107,13 @@ class _Interpreter:
         """A cache around the bound method would form a cycle, which keeps the whole table in memory."""
         self._is_nothing = lru_cache(1024)(words.is_nothing)
         self._assumed: dict[str, dict[str, None]] = {}
+        self._has_unwrapped = False
 
     def run(self) -> None:
         table = self._table
         for rows, f, result in self._group_unclear_results():
             (self._interpret_query if f in QUERIES else self._interpret_update)(rows, f, result)
+        self._unwrap_halves_of_cas()
         table.value[self._deletions] = None
         if self._missing:
             self._erase_missing_arguments()
@@ -239,6 +241,7 @@ class _Interpreter:
         elif tag and not (stated or words.is_success(tag) or normalize_name(tag) in _PAYLOADS):
             raise self._make_error(at, tag)
         elif payloads or len(members) == 1:
+            self._has_unwrapped = True
             self._assume("are read by their tags", tag or next(iter(members)))
             self._table.lacks_result[self._table.source[rows]] = not payloads
             return payloads[0] if payloads else None
@@ -338,6 +341,24 @@ class _Interpreter:
             return f in ("add", "remove") or numbers <= self._written
         is_code = (result < 0 and f != "add") or numbers <= _HTTP_STATUSES
         return not is_code or result in self._written
+
+    def _unwrap_halves_of_cas(self) -> None:
+        """Read each half of a cas as a read's result is read, such as {"value": 1, "version": 3} as 1."""
+        table = self._table
+        if not self._has_unwrapped:
+            return
+
+        def unwrap(half: Any) -> Any:
+            members = {normalize_name(name): one for name, one in half.items()} if type(half) is dict else {}
+            return next((members[name] for name in _PAYLOADS if name in members), half)
+
+        def has_map(pair: list[Any]) -> bool:
+            return any(isinstance(half, dict) for half in pair)
+
+        is_wrapped = table.value.test(has_map, table.f.is_in("cas") & table.value.is_list())
+        table.value = table.value.map(lambda pair: list(map(unwrap, pair)), is_wrapped)
+        # A store that compares the version may rightly refuse a cas that has the present value.
+        table.compares_versions = bool(is_wrapped.any())
 
     def _erase_missing_arguments(self) -> None:
         """Apply `--missing` to the values of writes, and to both halves of a cas."""

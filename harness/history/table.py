@@ -81,6 +81,8 @@ class EventTable:
     """For each record, whether it has no result, not even nil."""
     results: Column | None = None
     """For each record of a whole operation, its result as the file has it."""
+    compares_versions: bool = False
+    """Whether a cas expects a value together with its version."""
     codes: dict[int, tuple[Any, Any]] = field(default_factory=dict)
     """The code and the status of the error, for each record that has one."""
     fault_ids: dict[int, int | str] = field(default_factory=dict)
@@ -233,6 +235,11 @@ def normalize_function_name(f: str | None, options: ReadOptions) -> str | None:
     return spelled or (folded if folded in _BUILT_IN_FUNCTIONS else name or None)
 
 
+def find_synonym(f: str) -> str:
+    """Return a register's name for a function, such as "cas" for "compare_and_set", or "" if it has none."""
+    return _SYNONYMS.get(f.lower().replace("-", "").replace("_", ""), "")
+
+
 def find_function_synonyms(functions: Collection[str], options: ReadOptions) -> dict[str, str]:
     """Return how to rename the history's functions so that the model knows them, such as {"get": "read"}.
 
@@ -240,7 +247,7 @@ def find_function_synonyms(functions: Collection[str], options: ReadOptions) -> 
     """
     model = options.model_functions
     unknown = sorted(f for f in functions if f not in model)
-    renamed = {f: _SYNONYMS.get(f.lower().replace("-", "").replace("_", ""), "") for f in unknown}
+    renamed = {f: find_synonym(f) for f in unknown}
     if not options.is_model_built_in and not DELETIONS.isdisjoint(map(str.lower, unknown)):
         return {}
     return renamed if all(name in model for name in renamed.values()) else {}

@@ -30,6 +30,8 @@ _WHY_EMPTY = re.compile(
     r"(?<!leader)(?<!host)(?<!getaddrinfoe)notfound|no(?:such)?(?:key|value|rows?|node)|exist(?!ing)|missing|absent"
     r"|empty(?!re)|match|conflict|compar|condition|(?<!un)expected|^cas|^(?:404|409|412)"
 )
+_MISMATCH = re.compile(r"(?:cas|value)?mismatch")
+_COMPARISON = re.compile(r"match|compar|condition|(?<!un)expected")
 _WORD_BREAK = re.compile(r"[\W_]+|(?<=[a-z])(?=[A-Z])")
 _NO_ERROR = ("", "0", "false", "nil", "null", "none", "undefined", "noerror", "ok", "success")
 _FLAGS = dict.fromkeys(("true", "t", "yes", "y", "1", "ok"), True)
@@ -79,6 +81,17 @@ def is_timeout(error: object) -> bool:
 def is_reason_for_empty_result(message: str) -> bool:
     """Return whether a message says that a key was missing, or that a comparison failed."""
     return is_nothing(message) or _WHY_EMPTY.search(_fold(message)) is not None
+
+
+def is_mismatch(error: object) -> bool:
+    """Return whether an error can only mean that a cas saw another value. It may begin a list."""
+    name = error[0] if isinstance(error, list) and error else error
+    return isinstance(name, str) and _MISMATCH.fullmatch(_fold(name)) is not None
+
+
+def is_about_comparison(message: str) -> bool:
+    """Return whether a message is like "precondition failed" or "version mismatch"."""
+    return _COMPARISON.search(_fold(message)) is not None
 
 
 def has_error(value: object) -> bool:

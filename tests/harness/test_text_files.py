@@ -2,6 +2,7 @@
 
 import subprocess
 import sys
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -39,11 +40,36 @@ def test_utf16_and_utf32_need_no_mark_if_they_start_with_ascii(start, rest, enco
 
 
 @given(st.lists(st.tuples(ASCII, st.sampled_from("éÜßñ€“…Š")).map("".join), min_size=1).map("".join))
-def test_windows_1252_is_read_with_a_warning(text):
-    assume("\\u" not in text)
+def test_windows_1252_is_read_with_a_warning_or_refused_but_never_garbled(text):
     warnings = []
-    assert decode_text(PATH, text.encode("cp1252"), warnings) == text
-    assert len(warnings) == 1
+    with suppress(UnsupportedEncoding):
+        assert decode_text(PATH, text.encode("cp1252"), warnings) == text
+        assert len(warnings) == 1
+
+
+@pytest.mark.parametrize(
+    "text", ["é", "Müller", "Größe ändern", "«\xa0café\xa0»", "naïve – test…", "£5", "æøå"]
+)
+def test_western_text_in_windows_1252_is_read(text):
+    line = f'name = "{text}"\n'
+    assert decode_text(PATH, line.encode("cp1252")) == line
+
+
+@pytest.mark.parametrize(
+    ("text", "encoding"),
+    [
+        ("東京", "shift_jis"),
+        ("テスト", "shift_jis"),
+        ("привет", "cp1251"),
+        ("北京", "gbk"),
+        ("서울", "euc_kr"),
+        ("Αθήνα", "cp1253"),
+    ],
+)
+def test_another_code_page_is_refused_although_windows_1252_fits_its_bytes(text, encoding):
+    data = f'nodes = 1\nenv = {{ CITY = "{text}" }}\nport = 8080\n'.encode(encoding)
+    with pytest.raises(UnsupportedEncoding, match=r"^file:2: .*save the file as UTF-8$"):
+        decode_text(PATH, data)
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "cp1252", "utf-16-le"])
@@ -55,6 +81,7 @@ def test_one_accented_letter_is_found_far_from_the_start(encoding, lines):
 
 @pytest.mark.parametrize("text", ["„groß“", "«\xa0café\xa0»", "“AMANHÃ”"])
 def test_windows_1252_may_contain_utf8_by_accident(text):
+    text = f"Größe, Müller, Zürich, Straße, élève, naïve\n{text}"
     assert decode_text(PATH, text.encode("cp1252")) == text
 
 
