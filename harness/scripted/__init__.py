@@ -11,7 +11,8 @@ turns       lets the test and a simulation take turns
 requests    sends and records the test's requests
 addresses   lets the test's own clients reach the nodes
 recording   records those that the test sends with its own client
-checking    checks both against a model, with the help of witness and unrecorded
+checking    checks both against a model, with the help of witness
+promised    chooses the promise that each key must keep when the test ends
 examination keeps a failed cluster up
 options     builds the run's record from the test's keywords
 outcome     describes how the test ended

@@ -50,6 +50,7 @@ class Addresses:
 
         address = Address(LOOPBACK, self._session.query(listen))
         self._session.has_given_address = True
+        self._session.checks.has_other_access = True
         return address
 
     def _start_forwarder(self, environment: Environment) -> Forwarder:

@@ -4,19 +4,18 @@ from __future__ import annotations
 
 import json
 import threading
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from msgspec import structs
 
-from splitbrain.checkers._common.values import INFER_INITIAL
+from splitbrain.checkers._common.values import make_hashable
 from splitbrain.checkers.catalogue import build_checker_by_name
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.checkers.linearizability.models import CasRegister, Model, build_model_by_name
 from splitbrain.checkers.script import RequestCheck, reveal_requests
-from splitbrain.checkers.versions.stale_reads import StaleReads
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.faults.operations import SCRIPT, SCRIPT_CALL
 from splitbrain.harness.history import NEMESIS, History, Op
@@ -24,8 +23,8 @@ from splitbrain.harness.judge.exemptions import apply_terms
 from splitbrain.harness.judge.judgement import collect_sentences
 from splitbrain.harness.records.promises import Promise
 from splitbrain.harness.run.checking import CHECK_TIMEOUT, run_checker_with_timeout
+from splitbrain.harness.scripted import promised
 from splitbrain.harness.scripted.nemesis import ScriptedFaults
-from splitbrain.harness.scripted.unrecorded import UnrecordedWriters, Writer, list_writing_requests
 from splitbrain.harness.scripted.witness import Witness
 from splitbrain.harness.systems.described.system import DescribedSystem
 from splitbrain.harness.terms import build_terms
@@ -36,8 +35,11 @@ _WEAKER_REGISTERS = ("sessions", "consistent-prefix", "staleness")
 """The catalogue's checkers of reads and writes. Its others need the operations of their own workloads."""
 _REGISTER = CasRegister.functions
 _NAMES_MAX = 8
-_WITHOUT_PROMISE = Promise("Recorded calls are linearizable, unless the system promises less for `register`")
 _PASSED = ("valid", "allowed")
+_SEVERITY = ("valid", "allowed", "unknown", "invalid")
+_UNRECORDED_WRITES = (
+    "If the test or a fixture has also changed that key, record every write, or call cluster.ignore_keys()."
+)
 
 
 class CheckFailed(AssertionError):
@@ -60,6 +62,29 @@ class _PassedCheck:
     notes: Sequence[str]
 
 
+@dataclass
+class _Group:
+    """The events of the keys that one checker judges together."""
+
+    promise: Promise
+    checker: Checker
+    events: list[Op] = field(default_factory=list)
+
+
+@dataclass
+class _Closing:
+    """A test's requests, sorted by what can judge them when the test ends."""
+
+    groups: dict[Hashable, _Group] = field(default_factory=dict)
+    unjudged: dict[str, list[Op]] = field(default_factory=dict)
+    """The other events, by the reason."""
+    mixed_keys: set[Any] = field(default_factory=set)
+    """The keys with a request that their model lacks, and that may have changed them."""
+
+    def leave_out(self, events: Iterable[Op], why: str) -> None:
+        self.unjudged.setdefault(why, []).extend(events)
+
+
 class RequestChecks:
     """The requests of one test, and their checks. Any thread may use it."""
 
@@ -71,8 +96,10 @@ class RequestChecks:
         self.bodies: dict[tuple[int | str, bool], Any] = {}
         """The bodies of HTTP messages, by their process and whether they are the response. They may have
         passwords, so they stay out of the run's history, which its report contains."""
-        self.commands: list[Writer] = []
-        """When the test ran commands on nodes."""
+        self.ignored_keys: set[str] = set()
+        self.ignored_functions: set[str] = set()
+        self.has_other_access = False
+        """Whether the test has had a way to change a key without recording it. That only selects advice."""
         self.recorded_functions: set[str] = set()
         """The functions of the calls that the test has made with its own client."""
         self._test, self._faults = test, faults
@@ -81,6 +108,8 @@ class RequestChecks:
         self._passed: dict[tuple[str, bool], _PassedCheck] = {}
         self._judged_until: dict[str | None, int] = {}
         """By function, the events that a `check()` has judged. A `Checker` judges all, which is None."""
+        self._own_functions: set[str | None] = set()
+        """The functions to which a `check()` has given a meaning of the user's choice."""
 
     @property
     def reads_texts(self) -> bool:
@@ -101,38 +130,53 @@ class RequestChecks:
         __tracebackhide__ = True
         with self._lock:
             name, checker, spec = _build_checker(model)
-            events = self._reveal()
+            end = self.count_events()
+            events = self._list_unignored_events()
             if spec is None:
                 verdict = _judge(checker, events)
             else:
+                events = promised.rename_functions(events, spec.functions)
                 verdict = self._check_model(name, checker, spec, events)
             if may_warn and verdict.valid == "valid" and _has_only_written(events):
                 verdict = _add_notes(verdict, [], ["No read succeeded, so check() could not have failed."])
-            end = events[-1].index + 1 if events else 0
-            self._judged_until |= dict.fromkeys([None] if spec is None else spec.functions, end)
+            functions: Collection[str | None] = [None] if spec is None else spec.functions
+            self._judged_until |= dict.fromkeys(functions, end)
+            if name not in promised.WORKLOADS_BY_MODEL and not {*functions} <= _REGISTER:
+                self._own_functions.update(functions)
             if verdict.valid == "invalid" or not self._has_found_violation():
                 self.latest = RequestCheck(verdict, end)
             return verdict
 
-    def check_promise(self, *, has_address: bool) -> Verdict | None:
-        """Check the registers as far as the system promises. Return the verdict, unless it has passed."""
+    def check_promises(self) -> Verdict | None:
+        """Check each key as far as the system promises. Return the verdict, unless it has passed."""
         with self._lock:
             if self._has_found_violation():
                 return None
-            events = self._parse(self._reveal(), _REGISTER)
-            verdict, notes, warnings = self._judge_promise(events, has_address)
+            closing = self._sort_requests()
+            verdict = self._judge_closing(closing)
+            has_failed_check = self.latest is not None and not self.latest.has_passed
+            if has_failed_check and (verdict is None or verdict.valid != "invalid"):
+                return None  # that check may have ended the test
             if verdict is not None and verdict.valid not in _PASSED:
                 self.latest = RequestCheck(verdict, self.count_events())
                 return verdict
-            if self.latest is not None and not self.latest.has_passed:  # it may have ended the test
-                return None
             verdict = verdict or (self.latest.verdict if self.latest else None)
-            if verdict is not None or notes or warnings:
+            notes = self._describe_left_out(closing)
+            if verdict is not None or notes:
                 verdict = verdict or Verdict(checker=SCRIPT, valid="valid", summary="")
                 if self._test.has_load:  # the run's summary is then about the load
-                    notes, warnings = [], [*notes, *warnings]
-                self.latest = RequestCheck(_add_notes(verdict, notes, warnings), self.count_events())
+                    verdict = _add_notes(verdict, [], notes)
+                else:
+                    verdict = _add_notes(verdict, notes, [])
+                self.latest = RequestCheck(verdict, self.count_events())
             return None
+
+    def ignore(self, *, keys: Iterable[str] = (), functions: Iterable[str] = ()) -> None:
+        """Leave these requests out of all later checks."""
+        with self._lock:
+            self.ignored_keys.update(keys)
+            self.ignored_functions.update(functions)
+            self._passed.clear()  # they count the events that they have seen
 
     def _has_found_violation(self) -> bool:
         return self.latest is not None and self.latest.verdict.valid == "invalid"
@@ -147,8 +191,17 @@ class RequestChecks:
                 )
             return self._revealed.copy()
 
+    def _list_unignored_events(self) -> list[Op]:
+        def is_ignored(op: Op) -> bool:
+            return op.key in self.ignored_keys or op.f in self.ignored_functions
+
+        return [op for op in self._reveal() if op.process == NEMESIS or not is_ignored(op)]
+
     def _parse(self, events: Sequence[Op], functions: Collection[str]) -> Sequence[Op]:
-        if not (self.reads_texts and {*functions} <= _REGISTER):
+        return self._parse_values(events) if {*functions} <= _REGISTER else events
+
+    def _parse_values(self, events: Sequence[Op]) -> Sequence[Op]:
+        if not self.reads_texts:
             return events
         return [
             op if op.process == NEMESIS else structs.replace(op, value=_parse_texts(op.value))
@@ -190,89 +243,167 @@ class RequestChecks:
                 )
         judged = [op for op in events if op.process == NEMESIS or op.f in functions]
         notes = _name("requests without a model", (op.f for op in others))
-        if not {*functions} <= _REGISTER:
-            return _judge(checker, judged), notes
-        writers = [*self.commands, *list_writing_requests(events, functions)]
-        verdict, changed = _judge_registers(checker, judged, UnrecordedWriters(writers, needs_evidence=True))
-        return verdict, notes + _name("keys with a value that no recorded request wrote", changed)
+        return self._judge_keys(checker, judged), notes
 
-    def _judge_promise(
-        self, events: Sequence[Op], has_address: bool
-    ) -> tuple[Verdict | None, list[str], list[str]]:
-        """Return the verdict, if there is something to judge, and the notes and warnings on the rest."""
-        test, requests = self._test, [op for op in events if op.type == "invoke"]
-        others = [op for op in requests if op.f not in _REGISTER or op.key is None]
-        written = {op.key for op in requests if op.f != "read"}
-        shared = written & self._faults.load_keys
-        keys = written - shared - {None, *(op.key for op in others)}
-        judged = [op for op in events if op.process == NEMESIS or op.key in keys]
+    def _judge_keys(self, checker: Checker, events: Sequence[Op]) -> Verdict:
+        """Return the verdict on some keys. A failure names the mistakes of a test that look the same."""
+        verdict = _judge(checker, events)
+        if verdict.valid != "invalid":
+            return verdict
+        if "cas" in map(_canonicalize, self.recorded_functions):
+            lenient = promised.drop_mismatches_of_rewritten_values(events)
+            if lenient != [*events] and _judge(checker, lenient).valid != "invalid":
+                return _doubt(
+                    verdict,
+                    "a `cas` has failed for a value that was written more than once. If it compares a "
+                    "version, raise Refused in its block instead of setting the result to False.",
+                )
+        return _add_notes(verdict, [_UNRECORDED_WRITES], []) if self.has_other_access else verdict
 
-        def list_unchecked(ops: Iterable[Op]) -> list[Op]:
-            until = self._judged_until
-            return [op for op in ops if op.index >= max(until.get(op.f, 0), until.get(None, 0))]
+    def _sort_requests(self) -> _Closing:
+        closing = _Closing()
+        by_key: dict[Any, list[Op]] = {}
+        for op in self._parse_values(self._list_unignored_events()):
+            if op.process != NEMESIS:
+                by_key.setdefault(op.key, []).append(op)
+        closing.leave_out(by_key.pop(None, ()), "they have no key")
+        promises = self._test.system.promises(self._test.options)
+        for key, events in by_key.items():
+            if key in self._faults.load_keys:
+                closing.leave_out(events, "the workload uses their keys too")
+            elif self._has_own_model(events):
+                closing.leave_out(events, "they follow the last check() with their model")
+            else:
+                self._sort_key(events, promises, closing)
+        self.has_other_access |= any(closing.unjudged.values())
+        return closing
 
-        unmodelled = {op.f for op in list_unchecked(others)}
-        notes = _name("requests without a model", unmodelled - self.recorded_functions)
-        only_read = (op.key for op in list_unchecked(events) if _is_read(op) and op.key not in written)
-        notes += _name("keys that the test never wrote", only_read)
-        warnings = _name("keys that the workload uses too", shared)
-        why = "it knows only read, write, delete and cas on a key; pass check() a model for others"
-        warnings += _name("recorded calls", unmodelled & self.recorded_functions, why)
-        promise = test.system.promises(test.options).get("register")
+    def _has_own_model(self, events: Sequence[Op]) -> bool:
+        """Return whether the user has chosen the model of a key. A plain register keeps its promise."""
+        others = {op.f for op in events} - _REGISTER
+        return bool(others) and not self._own_functions.isdisjoint([None, *others])
+
+    def _sort_key(self, events: Sequence[Op], promises: Mapping[str, Promise], closing: _Closing) -> None:
+        """Add one key's events to `closing`."""
+        model = promised.choose_model(events)
+        functions = promised.get_functions(model)
+        renamed = promised.rename_functions(events, functions)
+        known = [op for op in renamed if op.f in functions]
+        if unknown := [op for op in renamed if op.f not in functions]:
+            closing.leave_out(unknown, "no built-in model has them")
+            closing.mixed_keys.add(events[0].key)
+        promise = promised.find_promise(model, known, promises)
         if promise is None and self.recorded_functions:  # the test has recorded its calls for this check
-            promise = _WITHOUT_PROMISE
-        if not _can_fail(judged) or promise is None or promise.is_eventual:
-            why = "no read of them succeeded"
-            if _can_fail(judged):
-                why = "the system promises no order for `register`; cluster.check() judges them"
-            unchecked = {str(op.key) for op in list_unchecked(requests) if op.key in keys}
-            return None, notes + _name("keys", unchecked, why), warnings
-        checker: Checker = (
-            Linearizable(initial=INFER_INITIAL)
-            if promise.forbids_stale_reads
-            else StaleReads(promise.staleness, initial=INFER_INITIAL)
-        )
-        writers = [*self.commands, *list_writing_requests(events, _REGISTER)]
-        verdict, changed = _judge_registers(
-            apply_terms(checker, build_terms(promise, test.system, test.options)),
-            judged,
-            UnrecordedWriters(writers, has_address),
-        )
-        why = "a command or an unrecorded request may have changed them; if not, call cluster.check()"
-        warnings += _name("keys", changed, why)
-        if not _can_fail([op for op in judged if op.key not in changed]):
-            return None, notes, warnings
-        if verdict.valid == "invalid" or verdict.hoped:
+            promise = promised.DEFAULT_PROMISE
+        if model == "counter":
+            known = promised.read_missing_counter_as_zero(known)
+        initial = promised.find_initial_value(model, known)
+        if promise is None or (checker := promised.build_checker(model, promise, initial)) is None:
+            unordered = [op for op in events if promised.translate(op.f, functions) in functions]
+            closing.leave_out(unordered, "the system promises no order for them")
+        elif _can_fail(known) and not _is_constant(known):
+            alike = model, str(promise), repr(initial)
+            closing.groups.setdefault(alike, _Group(promise, checker)).events.extend(known)
+
+    def _judge_closing(self, closing: _Closing) -> Verdict | None:
+        """Return the worst verdict on the requests, or None if nothing has judged or doubted them."""
+        verdicts = [self._judge_promise(group, closing.mixed_keys) for group in closing.groups.values()]
+        if doubt := self._explain_missing_verdict(closing):
+            verdicts.append(Verdict(checker=SCRIPT, valid="unknown", outcome="test", summary=doubt))
+        if not verdicts:
+            return None
+        worst = max(verdicts, key=lambda one: (_SEVERITY.index(one.valid), one.hoped))
+        if worst.valid not in _PASSED:
+            return worst
+        return _add_notes(worst, [one.summary for one in verdicts], collect_sentences(verdicts, UNTESTED))
+
+    def _judge_promise(self, group: _Group, mixed_keys: Collection[Any]) -> Verdict:
+        test, promise = self._test, group.promise
+        checker = apply_terms(group.checker, build_terms(promise, test.system, test.options))
+        faults = [op for op in self._reveal() if op.process == NEMESIS]
+        events = sorted([*faults, *group.events], key=lambda op: op.index)
+        verdict = self._judge_keys(checker, events)
+        if verdict.valid == "invalid" and any(op.key in mixed_keys for op in events):
+            certain = self._judge_keys(checker, [op for op in events if op.key not in mixed_keys])
+            why = (
+                "that key also has a request that its model lacks. If that changes nothing, name it in "
+                "cluster.ignore_calls(). Otherwise call cluster.ignore_keys(), or pass check() a model."
+            )
+            verdict = certain if certain.valid == "invalid" else _doubt(verdict, why)
+        has_decided = verdict.valid == "invalid" or (verdict.hoped and self.decisive_promise is None)
+        if has_decided:
             self.decisive_promise = promise
-        if verdict.valid == "invalid" and (writers or has_address):
-            verdict = _add_notes(verdict, ["If the test has also changed that key, record every write."], [])
-        return verdict, notes, warnings
+        return verdict
+
+    def _explain_missing_verdict(self, closing: _Closing) -> str | None:
+        """Return why the test cannot pass although it shows no violation, or None if it can."""
+        for why, events in closing.unjudged.items():
+            functions = {op.f for op in self._list_unchecked(events)} & self.recorded_functions
+            if functions:
+                return (
+                    f"Nothing has judged the recorded calls ({_format_names(functions)}), because {why}. "
+                    "End the test with cluster.check() and their model, or name them in "
+                    "cluster.ignore_calls() or cluster.ignore_keys()."
+                )
+        requests = [op for op in self._list_unignored_events() if op.process != NEMESIS]
+        if requests and not any(map(_is_answer, requests)):
+            return (
+                "No request of the test has succeeded, so the system was not tested. Write a value first, "
+                "or name the requests that are meant to fail in cluster.ignore_calls()."
+            )
+        return None
+
+    def _list_unchecked(self, events: Iterable[Op]) -> list[Op]:
+        """Return the invocations that no `check()` has judged."""
+        until = self._judged_until
+        unchecked = []
+        for op in events:
+            names = [None, op.f] if op.key is None else [None, op.f, _canonicalize(op.f)]
+            if op.type == "invoke" and all(op.index >= until.get(name, 0) for name in names):
+                unchecked.append(op)
+        return unchecked
+
+    def _describe_left_out(self, closing: _Closing) -> list[str]:
+        """Return the sentences that name the requests which only the test's assertions have judged."""
+        notes = _name("keys", self.ignored_keys, "the test ignores them")
+        notes += _name("calls", self.ignored_functions, "the test ignores them")
+        for why, events in closing.unjudged.items():
+            notes += _name("requests", (op.f for op in self._list_unchecked(events)), why)
+        return notes
+
+
+def _canonicalize(f: str) -> str:
+    return promised.translate(f, _REGISTER)
 
 
 def _can_fail(events: Sequence[Op]) -> bool:
     return any(op.type == "ok" for op in events) and not _has_only_written(events)
 
 
-def _is_read(event: Op) -> bool:
-    return event.type == "ok" and event.f == "read"
+def _is_constant(events: Sequence[Op]) -> bool:
+    """Return whether a key was only read, and always had the same value."""
+    values = {make_hashable(op.value) for op in events if op.type == "ok"}
+    return len(values) == 1 and all(op.f == "read" for op in events)
+
+
+def _is_answer(event: Op) -> bool:
+    return event.type == "ok" or event.code == ErrorCode.MISMATCH
 
 
 def _has_only_written(events: Iterable[Op]) -> bool:
     """Return whether the answered requests are only such that no result of theirs can break a model."""
-    answers = (op for op in events if op.type == "ok" or op.code == ErrorCode.MISMATCH)
-    return all(op.f in ("write", "enqueue") for op in answers)
+    answers = [op for op in events if _is_answer(op)]
+    return all(op.f in ("write", "enqueue") or _is_blind_addition(op) for op in answers)
 
 
-def _judge_registers(
-    checker: Checker, events: Sequence[Op], writers: UnrecordedWriters
-) -> tuple[Verdict, set[Any]]:
-    """Return the verdict without the keys whose violations the writers explain, and those keys."""
-    changed: set[Any] = set()
-    while True:
-        verdict = _judge(checker, [op for op in events if op.key not in changed])
-        if verdict.valid != "invalid" or not (more := writers.find_changed_keys(events, verdict) - changed):
-            return verdict, changed
-        changed |= more
+def _is_blind_addition(event: Op) -> bool:
+    """Return whether the event is an `add` that does not say whether it has changed a set."""
+    return event.f == "add" and not isinstance(event.value, bool)
+
+
+def _doubt(violation: Verdict, why: str) -> Verdict:
+    summary = f"Not decided: {why} The check found: {violation.summary}"
+    return Verdict(checker=violation.checker, valid="unknown", summary=summary)
 
 
 def _judge(checker: Checker, events: Sequence[Op]) -> Verdict:
@@ -293,17 +424,21 @@ def _judge(checker: Checker, events: Sequence[Op]) -> Verdict:
 
 def _name(what: str, names: Iterable[Any], why: str = "") -> list[str]:
     """Return the sentence that names what a check has left out, if there is anything."""
+    if not (shown := _format_names(names)):
+        return []
+    reason = f", because {why}" if why else ""
+    return [f"The check left out the {what} ({shown}){reason}."]
+
+
+def _format_names(names: Iterable[Any]) -> str:
     shown = sorted({*map(str, names)})
-    more = f" and {len(shown) - _NAMES_MAX:,} more" * (len(shown) > _NAMES_MAX)
-    reason = f", because {why}" * bool(why)
-    return (
-        [f"The check left out the {what} ({', '.join(shown[:_NAMES_MAX])}{more}){reason}."] if shown else []
-    )
+    more = f" and {len(shown) - _NAMES_MAX:,} more" if len(shown) > _NAMES_MAX else ""
+    return ", ".join(shown[:_NAMES_MAX]) + more
 
 
 def _add_notes(verdict: Verdict, notes: Sequence[str], warnings: Sequence[str]) -> Verdict:
     """Return the verdict with `notes` in its summary, and with `warnings` among what was not tested."""
-    untested = [*collect_sentences([verdict], UNTESTED), *warnings]
+    untested = dict.fromkeys([*collect_sentences([verdict], UNTESTED), *warnings])
     summary = " ".join([verdict.summary, *(one for one in notes if one not in verdict.summary)]).strip()
     details = {**verdict.details, **({UNTESTED: " ".join(untested)} if untested else {})}
     return structs.replace(verdict, summary=summary, details=details)

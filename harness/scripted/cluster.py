@@ -23,10 +23,15 @@ from splitbrain.harness.scripted.addresses import Address, Addresses
 from splitbrain.harness.scripted.checking import CheckFailed
 from splitbrain.harness.scripted.fault_text import parse_faults
 from splitbrain.harness.scripted.faults import ActiveFault, InjectedFaults, aim
-from splitbrain.harness.scripted.recording import RecordedCall, Refusals
-from splitbrain.harness.scripted.requests import BlockingClient, Request, copy_as_json, send_request
+from splitbrain.harness.scripted.recording import RecordedCall, Refusals, decode_bytes
+from splitbrain.harness.scripted.requests import (
+    BlockingClient,
+    Request,
+    copy_as_json,
+    get_function_name,
+    send_request,
+)
 from splitbrain.harness.scripted.session import RunEnded, Session
-from splitbrain.harness.scripted.unrecorded import Writer
 from splitbrain.harness.store import KEPT
 from splitbrain.harness.systems import Reconfigurable, System, has_settled
 from splitbrain.harness.systems.described.system import DescribedSystem
@@ -62,8 +67,8 @@ class ScriptedCluster:
 
     Every method blocks until it has taken effect. Faults add up, and last until they are undone or the test
     ends. A `with` block undoes its own fault and no other, also after an exception. A fault that cannot be
-    injected raises `InjectionError`. At the end, the test's reads and writes are checked against the
-    system's promise for `register`.
+    injected raises `InjectionError`. At the end, the test's requests are checked against the system's
+    promises.
 
     Any thread may call the methods. Requests overlap each other and the faults, which take turns. In the
     simulator, time advances only inside these methods, and a call from a second thread raises RuntimeError.
@@ -348,16 +353,14 @@ class ScriptedCluster:
     def run(self, node: str, *argv: str, timeout: float = 10.0) -> CommandResult:
         """Run a command on the node, and return its exit code and output."""
         __tracebackhide__ = True
-        host, checks = self._find_host(node), self._session.checks
-        begun = checks.count_events() - 0.5
+        host = self._find_host(node)
+        self._session.checks.has_other_access = True
         try:
             return self._session.query(lambda run: run.cluster.run(host, argv, timeout))
         except SetupError as error:
             if len(argv) == 1 and " " in str(argv[0]):
                 error.add_note('run() has no shell: pass each word separately, or "sh", "-c", COMMAND')
             raise
-        finally:
-            checks.commands.append(Writer(begun, checks.count_events()))
 
     def log(self, node: str) -> str:
         """Return the output of a node or a service so far. That also works after the cluster is closed."""
@@ -408,6 +411,8 @@ class ScriptedCluster:
         `f` and the arguments are those of a client's method: `read(key)`, `write(key, value)`, `delete(key)`,
         `cas(key, old, new)`, or a function of your model. A read sets `result` to the value, or to None if
         the key is missing, and a `cas` to whether it has swapped. 1, "1" and b"1" are the same value.
+        `get`, `set`, `put` and the other synonyms of history files work too. A call that nothing can judge
+        makes the test `unknown`, unless `ignore_calls` names it.
 
         The request has succeeded if the block ends normally. After an exception its outcome is unknown,
         unless that is `Refused` or one of the classes in `refused`. The exception is raised in any case. Each
@@ -435,6 +440,7 @@ class ScriptedCluster:
         """
         __tracebackhide__ = True
         node, usual = self._find_host(node), self._choose_port(port, "request")
+        self._session.checks.has_other_access = True
         is_json = body is not None and not isinstance(body, bytes)
         content = json.dumps(body).encode() if is_json else body or b""
         all_headers = {**({"Content-Type": "application/json"} if is_json else {}), **(headers or {})}
@@ -469,6 +475,7 @@ class ScriptedCluster:
             def test_a_dead_node_refuses_a_read(cluster):
                 with cluster.kill("n1"), pytest.raises(Refused):
                     cluster.client("n1").read("x")
+                cluster.ignore_calls("read")  # it is meant to fail, and no other request succeeds
                 ((invocation, completion),) = cluster.history.pairs()
                 assert (invocation.f, invocation.key, completion.type) == ("read", "x", "fail")
 
@@ -514,6 +521,26 @@ class ScriptedCluster:
             session.errors.append(error := CheckFailed(verdict))
             raise error
         return verdict
+
+    def ignore_keys(self, *keys: Any) -> None:
+        """Leave these keys out of all later checks, because something changes them without recording it.
+
+            def test_a_key_with_an_unrecorded_write(cluster):
+                cluster.ignore_keys("x")
+                cluster.client("n1").write("x", 1)
+                cluster.request("n1", "PUT", "/v1/kv/x", 2)
+                assert cluster.client("n1").read("x") == 2
+
+        Only the test's assertions judge them. To keep a key checked, `record` each of its writes instead.
+        """
+        self._session.checks.ignore(keys=[str(decode_bytes(key)) for key in keys])
+
+    def ignore_calls(self, *functions: str) -> None:
+        """Leave the requests with these functions, such as "ping", out of all later checks.
+
+        They stay in the history and the report. The checks assume that they change no key.
+        """
+        self._session.checks.ignore(functions=map(get_function_name, functions))
 
     def _choose_port(self, port: int | None, method: str) -> int:
         __tracebackhide__ = True

@@ -52,14 +52,17 @@ def note_report(report: pytest.TestReport, item: pytest.Item, call: pytest.CallI
 
 def find_unittest_error() -> BaseException | None:
     """Return the first error of the running `TestCase`. unittest records it, and lets no caller see it."""
+    frames = (frame for frame, _ in traceback.walk_stack(sys._getframe()))
+    running = next((frame.f_locals for frame in frames if frame.f_code is TestCase.run.__code__), {})
+    # unittest reports an expected failure only after the clean-up, in which the cluster is closed.
+    if expected := getattr(running.get("outcome"), "expectedFailure", None):
+        error: BaseException = expected[1]
+        return error
     if (test := _pytest_setup.running_test) is not None:  # pytest's item is the test's `TestResult`
         return next((one.value for one in getattr(test.item, "_excinfo", None) or ()), None)
-    for frame, _ in traceback.walk_stack(sys._getframe()):
-        if frame.f_code is TestCase.run.__code__:
-            case, result = frame.f_locals["self"], frame.f_locals["result"]
-            for name, kind in (("failures", AssertionError), ("errors", RuntimeError)):
-                for failed, text in getattr(result, name, ()):
-                    if getattr(failed, "test_case", failed) is case:  # a subtest has a `test_case`
-                        # The lines of a formatted traceback are indented, except for the error.
-                        return kind(re.split(r"\n(?=\S)", text, maxsplit=1)[-1].strip())
+    for name, kind in (("failures", AssertionError), ("errors", RuntimeError)):
+        for failed, text in getattr(running.get("result"), name, ()):
+            if getattr(failed, "test_case", failed) is running["self"]:  # a subtest has a `test_case`
+                # The lines of a formatted traceback are indented, except for the error.
+                return kind(re.split(r"\n(?=\S)", text, maxsplit=1)[-1].strip())
     return None

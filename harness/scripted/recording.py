@@ -10,8 +10,9 @@ from typing import Any, Self
 
 from splitbrain.harness.errors import Indeterminate, Refused, describe_exception
 from splitbrain.harness.faults.operations import SCRIPT_CALL
+from splitbrain.harness.history.table import find_synonym
 from splitbrain.harness.scripted.nemesis import PendingOperation
-from splitbrain.harness.scripted.requests import Connection, Request, build_operation
+from splitbrain.harness.scripted.requests import Connection, Request, build_operation, get_function_name
 from splitbrain.harness.scripted.session import Session
 from splitbrain.harness.test import Environment
 
@@ -48,13 +49,13 @@ class RecordedCall:
         refused: Refusals,
     ) -> None:
         """`idle` has the processes of the calling thread that have no open operation."""
-        self.result = _NO_RESULT if f in _WITH_RESULT else None
+        self.result = _NO_RESULT if (find_synonym(f) or f) in _WITH_RESULT else None
         self._session, self._idle, self._refused = session, idle, refused
         self._connection = idle.pop() if idle else Connection(next(session.processes))
-        arguments = _decode(arguments)
+        arguments = decode_bytes(arguments)
         text = f"{f}({', '.join(map(repr, arguments))})"
         self._request = Request(node, text, build_operation(self._connection, f, arguments))
-        session.checks.recorded_functions.add(f)
+        session.checks.recorded_functions.add(get_function_name(f))
         self._begun: PendingOperation | None = None
         self._completion: Future[dict[str, Any]] = Future()
 
@@ -84,7 +85,7 @@ class RecordedCall:
             )
         is_refused = isinstance(error, (self._refused, Refused))
         if error is None:
-            self._complete(self._request.describe_result(_decode(self.result)))
+            self._complete(self._request.describe_result(decode_bytes(self.result)))
         else:
             failure = (Refused if is_refused else Indeterminate)(describe_exception(error))
             self._complete(self._request.describe_failure(error if isinstance(error, Refused) else failure))
@@ -105,8 +106,8 @@ class RecordedCall:
             self._completion.set_result(value)
 
 
-def _decode(value: Any) -> Any:
+def decode_bytes(value: Any) -> Any:
     """Return a value with texts in place of bytes. A library may take one, and return the other."""
     if isinstance(value, bytes | bytearray | memoryview):
         return bytes(value).decode(errors="backslashreplace")
-    return [*map(_decode, value)] if isinstance(value, list | tuple) else value
+    return [*map(decode_bytes, value)] if isinstance(value, list | tuple) else value

@@ -17,6 +17,7 @@ from splitbrain.checkers.script import RequestOperation
 from splitbrain.harness.errors import Disconnected, ErrorCode, Indeterminate, Refused, get_code_and_status
 from splitbrain.harness.faults.operations import SCRIPT_CALL
 from splitbrain.harness.history import VersionedValue
+from splitbrain.harness.history.table import find_synonym
 from splitbrain.harness.scripted.nemesis import ClusterAction, PendingOperation
 from splitbrain.harness.scripted.session import Session
 from splitbrain.harness.systems.support.http import HttpResponse
@@ -112,9 +113,14 @@ class BlockingClient:
         return result
 
 
+def get_function_name(method: str) -> str:
+    """Return the function that a history has for a client's method."""
+    return _FUNCTIONS.get(method, method)
+
+
 def build_operation(connection: Connection, method: str, arguments: Sequence[Any]) -> RequestOperation:
     """Return the operation of a client's `method(key, *values)`."""
-    values, f = list(arguments), _FUNCTIONS.get(method, method)
+    values, f = list(arguments), get_function_name(method)
     key = copy_as_json(str(values.pop(0))) if values else None
     if method == "apply_to_collection" and values:
         f = str(values.pop(0))
@@ -156,9 +162,12 @@ class Request:
         event, operation = {**self.describe(), "type": "ok", "result": shown[:_SHOWN_MAX]}, self.operation
         if operation is None:
             return event
-        if operation.f == "cas" and not result:
+        f = find_synonym(operation.f) or operation.f
+        if f == "cas" and not result:
             return {**event, "type": "fail", "code": ErrorCode.MISMATCH}
-        if operation.f in _WITHOUT_RESULT and (result is None or operation.f != "add"):  # a set's has one
+        # A set's `add` has a result, and so may the `put` or `remove` of a user's model.
+        may_have_result = operation.f == "add" or (f == "write" and operation.f != "write")
+        if f in _WITHOUT_RESULT and (result is None or not may_have_result):
             return event
         if isinstance(result, HttpResponse):
             value = result.status

@@ -129,7 +129,7 @@ class Session:
         self.failure: dict[str, Any] = {}
         """The outcome of the first test that has failed on this cluster, if a fixture shares it."""
         self.has_given_address = False
-        """Whether the test can reach a node with its own client, whose writes may be unrecorded."""
+        """Whether the test can reach a node with its own client."""
         self.was_used = False
         self.tests: set[str] = set()
         """The IDs of pytest's tests that have used the cluster, up to their latest report."""
@@ -316,7 +316,7 @@ class Session:
         if self._has_checked_promise:
             return None
         self._has_checked_promise = True
-        return self.checks.check_promise(has_address=self.has_given_address)
+        return self.checks.check_promises()
 
     def has_unreported_failure(self, results: Results) -> bool:
         """Return whether the run has not passed, for another reason than one that a test has seen.

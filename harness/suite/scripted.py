@@ -114,7 +114,7 @@ def _prepare_session(item: pytest.Item) -> Session:
         if marker.args:
             raise WrongOption(f'the marker takes keywords, as in @pytest.mark.{MARKER}(system="etcd")')
         keywords |= marker.kwargs
-    given = scripted_options.list_given_arguments()
+    given = scripted_options.list_given_arguments(with_drawn_seed="seed" not in keywords)
     options = scripted_options.merge_options(keywords, item.path.parent, given, "the marker")
     name = f"{os.path.relpath(item.path)}::{item.nodeid.partition('::')[2]}"
     command = [*rerun.reconstruct_pytest_command([name], load_plugin=False), *given]

@@ -76,7 +76,7 @@ def test_without_a_promise_the_close_judges_only_a_test_that_records_calls(start
     with start() as cluster:
         cluster.client("n1").write("x", 1)
         cluster.client("n1").read("x")
-    assert "keys (x), because the system promises no order" in read_results(tmp_path / "latest").summary
+    assert "(read, write), because the system promises no order" in read_results(tmp_path / "latest").summary
     with pytest.raises(AssertionError, match="Recorded calls are linearizable"), start() as cluster:
         write(cluster, "x", 1)
         read(cluster, "x", None)
@@ -124,68 +124,178 @@ def test_a_call_that_is_still_open_does_not_hold_up_the_close(start, tmp_path):
     assert "the test ended first" in (tmp_path / "latest/history.jsonl").read_text()
 
 
+def call(cluster, f, *arguments, result=None):
+    with cluster.record("n1", f, *arguments) as recorded:
+        recorded.result = result
+
+
+def ping(cluster):
+    call(cluster, "ping")
+    cluster.ignore_calls("ping")
+
+
 @pytest.mark.parametrize(
-    ("before", "between", "is_red"),
-    [(None, None, True), ("DELETE", None, True), (None, "GET", True), (None, "DELETE", False)],
+    "between",
+    [
+        lambda cluster: cluster.request("n1", "GET", "/v1/status/leader"),
+        lambda cluster: cluster.request("n1", "DELETE", "/v1/kv/?recurse"),
+        lambda cluster: cluster.request("n1", "PUT", "/v1/kv/x", 1),
+        ping,
+    ],
+    ids=["GET", "DELETE", "PUT", "ping"],
 )
-def test_a_request_without_a_model_excuses_only_what_it_may_have_done(
-    start, tmp_path, before, between, is_red
-):
+@pytest.mark.parametrize(("value", "is_red"), [("apple", False), (None, True), ("", True)])
+@pytest.mark.parametrize("checks", [False, True])
+def test_no_other_request_excuses_a_lost_or_damaged_write(start, between, value, is_red, checks):
     with fail_if(is_red, "invalid"), start() as cluster:
-        if before:
-            cluster.request("n1", before, "/v1/kv/?recurse")
-        write(cluster, "x", 1)
-        if between:
-            cluster.request("n1", between, "/v1/kv/?recurse")
-        read(cluster, "x", None)
-    assert is_red or "the keys (x), because a command" in read_results(tmp_path / "latest").untested[0]
-
-
-@pytest.mark.parametrize(("path", "is_red"), [("/v1/kv/other", True), ("/v1/kv/x", False)])
-def test_a_put_excuses_an_old_value_only_of_the_key_that_it_names(start, path, is_red):
-    with fail_if(is_red, "record every write"), start() as cluster:
-        write(cluster, "x", 1)
-        write(cluster, "x", 2)
-        cluster.request("n1", "PUT", path, 1)
-        read(cluster, "x", 1)
-
-
-@pytest.mark.parametrize(("reads_first", "checks"), [(False, False), (True, False), (False, True)])
-def test_an_own_client_explains_only_an_unknown_value_and_only_at_the_close(start, reads_first, checks):
-    with fail_if(reads_first or checks, "invalid"), start() as cluster:
-        cluster._session.has_given_address = True  # the simulator has no addresses
-        if reads_first:
-            read(cluster, "x", 0)
-        write(cluster, "x", 1)
-        read(cluster, "x", 0)
+        write(cluster, "x", "apple")
+        between(cluster)
+        read(cluster, "x", value)
         if checks:
             cluster.check()
 
 
-def test_a_lone_mismatch_and_unknown_functions_leave_nothing_to_judge(start, tmp_path):
+@pytest.mark.parametrize("remedy", ["none", "record", "ignore"])
+def test_a_fixture_that_seeds_a_key_records_or_declares_that(start, tmp_path, remedy):
+    with fail_if(remedy == "none", r"record every write, or call cluster\.ignore_keys"), start() as cluster:
+        cluster.client("n1").write("x", 1)
+        with cluster.record("n1", "write", "x", 2) if remedy == "record" else nullcontext():
+            cluster.request("n1", "PUT", "/v1/kv/x", 2)
+        if remedy == "ignore":
+            cluster.ignore_keys(b"x")
+        assert cluster.client("n1").read("x") == 2
+    is_named = "keys (x), because the test ignores them" in read_results(tmp_path / "latest").summary
+    assert is_named == (remedy == "ignore")
+
+
+def test_an_ignored_key_hides_no_other(start):
+    with pytest.raises(AssertionError, match="key y"), start() as cluster:
+        cluster.ignore_keys("x")
+        for key in "xy":
+            write(cluster, key, 1)
+            read(cluster, key, None)
+
+
+@pytest.mark.parametrize(("put", "get"), [("set", "get"), ("put", "get"), ("SET", "GET"), ("w", "read")])
+@pytest.mark.parametrize("checks", [False, True])
+@pytest.mark.parametrize("value", [1, None])
+def test_a_register_may_have_the_names_of_a_library(start, put, get, checks, value):
+    with fail_if(value is None, "invalid"), start() as cluster:
+        call(cluster, put, "x", 1, result=True)
+        call(cluster, get, "x", result=value)
+        if checks:
+            cluster.check()
+        call(cluster, "compare_and_set", "x", 7, 8, result=False)
+        call(cluster, "del", "x", result=1)
+        call(cluster, get, "x", result=None)
+
+
+@pytest.mark.parametrize(
+    ("workload", "update", "query", "right", "wrong"),
+    [
+        ("counter", ("add", 5), "read", b"5", None),
+        ("counter", ("add", 5), "get", 5, 10),
+        ("set", ("write", 5), "read", 5, None),
+        ("set", ("add", 5), "read", [5], []),
+        ("queue", ("enqueue", 5), "dequeue", 5, None),
+        ("queue", ("enqueue", 5), "dequeue", 5, 6),
+        ("stack", ("push", 5), "pop", 5, None),
+    ],
+)
+def test_the_close_checks_each_promise_whose_operations_the_test_used(
+    start, monkeypatch, workload, update, query, right, wrong
+):
+    monkeypatch.setattr(Proconsul, "promises", lambda *_: {workload: Promise("Nothing is lost")})
+    for result in right, wrong:
+        with (
+            fail_if(result is wrong, "(?s)invalid.*Nothing is lost|Nothing is lost.*invalid"),
+            start() as cluster,
+        ):
+            call(cluster, update[0], "x", update[1])
+            call(cluster, query, "x", result=result)
+
+
+def test_a_counter_may_begin_at_any_value_and_a_queue_may_keep_elements(start, tmp_path, monkeypatch):
+    promises = {"counter": Promise("Counts"), "queue": Promise("Delivers")}
+    monkeypatch.setattr(Proconsul, "promises", lambda *_: promises)
+    with start() as cluster:
+        read(cluster, "hits", 100)
+        call(cluster, "add", "hits", 5)
+        read(cluster, "hits", 105)
+        call(cluster, "enqueue", "jobs", 1)
+        call(cluster, "enqueue", "jobs", 2)
+        call(cluster, "dequeue", "jobs", result=1)
+    assert read_results(tmp_path / "latest").outcome == "valid"
+
+
+@pytest.mark.parametrize("arguments", [("ping",), ("expire", "x", 10)])
+@pytest.mark.parametrize("is_named", [False, True])
+def test_a_recorded_call_that_nothing_judges_must_be_named(start, arguments, is_named):
+    with fail_if(not is_named, rf"(?s)unknown.*recorded calls \({arguments[0]}\)"), start() as cluster:
+        write(cluster, "x", 1)
+        call(cluster, *arguments)
+        read(cluster, "x", 1)
+        if is_named:
+            cluster.ignore_calls(arguments[0])
+
+
+def test_a_violation_beside_a_request_that_may_have_changed_the_key_is_unknown(start):
+    with pytest.raises(AssertionError, match=r"(?s)unknown.*its model lacks"), start() as cluster:
+        write(cluster, "x", 1)
+        call(cluster, "incr", "x")
+        read(cluster, "x", 2)
+
+
+@pytest.mark.parametrize("goes_on", [False, True])
+def test_the_close_leaves_a_key_to_the_model_that_the_test_has_chosen(start, goes_on):
+    with fail_if(goes_on, r"follow the last check\(\)"), start() as cluster:
+        call(cluster, "put", "x", "a")
+        call(cluster, "append", "x", "b")
+        call(cluster, "get", "x", result="ab")
+        cluster.check("kv")
+        if goes_on:
+            call(cluster, "get", "x", result="")
+
+
+@pytest.mark.parametrize("succeeds_once", [False, True])
+def test_a_history_without_any_success_is_unknown(start, succeeds_once):
+    with fail_if(not succeeds_once, "No request of the test has succeeded"), start() as cluster:
+        if succeeds_once:
+            cluster.client("n1").write("x", 1)
+        with cluster.kill("n1"), pytest.raises(Refused):
+            cluster.client("n1").read("x")
+
+
+def test_a_test_that_records_nothing_passes_on_its_assertions(start, tmp_path):
+    with start() as cluster, cluster.kill("n1"):
+        assert not cluster.is_running("n1")
+    assert read_results(tmp_path / "latest").outcome == "valid"
+
+
+def test_a_lone_mismatch_is_an_answer(start, tmp_path):
     with start() as cluster:
         assert not cluster.client("n1").cas("x", 1, 2)
-        with cluster.record("n1", "set", "y", 1):
-            pass
-    assert "recorded calls (set), because it knows only" in read_results(tmp_path / "latest").untested[0]
+    assert read_results(tmp_path / "latest").outcome == "valid"
 
 
-def test_a_key_that_is_left_out_hides_no_other(start):
-    with pytest.raises(AssertionError, match="key y"), start() as cluster:
-        cluster.client("n1").write("x", 1)
-        cluster.request("n1", "PUT", "/v1/kv/x", 2)
-        assert cluster.client("n1").read("x") == 2
-        write(cluster, "y", 1)
-        read(cluster, "y", None)
+@pytest.mark.parametrize(
+    ("values", "message"), [(["on", "off", "on"], "unknown.*compares a version"), (["off", "on"], "invalid")]
+)
+def test_a_mismatch_is_in_doubt_only_if_a_version_can_explain_it(start, values, message):
+    with pytest.raises(AssertionError, match=f"(?s){message}"), start() as cluster:
+        for value in values:
+            write(cluster, "x", value)
+        call(cluster, "cas", "x", "on", "off", result=False)
 
 
-def test_data_from_before_the_test_is_no_violation(start, tmp_path):
-    with start() as cluster:
+@pytest.mark.parametrize("later", ["on", None])
+def test_data_from_before_the_test_is_no_violation_but_its_loss_is(start, later):
+    with fail_if(later is None, "invalid"), start() as cluster:
         read(cluster, "setting", "on")
         read(cluster, "x", 7)
         write(cluster, "x", 1)
         read(cluster, "x", 1)
-    assert "keys that the test never wrote (setting)" in read_results(tmp_path / "latest").summary
+        read(cluster, "setting", later)
 
 
 def test_check_leaves_out_a_request_without_a_key_and_still_judges_across_it(start):

@@ -9,7 +9,7 @@ from xml.etree import ElementTree
 
 import pytest
 
-from splitbrain.harness.store import read_results
+from splitbrain.harness.store import read_results, read_test_record
 from tests.support.commands import PYTEST, build_environment, run
 
 HEAD = """
@@ -218,3 +218,34 @@ def test_stop_on_violation_keeps_the_cluster_and_its_fault_until_enter(tmp_path)
     os.close(terminal)
     assert "not running" in shown and "a shell on n1" in shown and not has_verdict, shown
     assert "1 failed" in rest, rest
+
+
+EXPECTED_FAILURE = """
+class Store(unittest.TestCase):
+    @unittest.expectedFailure
+    def test_expected(self):
+        cluster = self.enterContext(start_cluster(**OPTIONS))
+        self.assertEqual(cluster.client("n1").read("x"), 2)
+"""
+
+
+def test_an_expected_failure_is_not_stored_as_a_pass(tmp_path):
+    (tmp_path / "test_it.py").write_text(HEAD.replace("WORLD", "sim") + EXPECTED_FAILURE)
+    assert "1 xfailed" in run([*PYTEST, "test_it.py"], tmp_path).stdout
+    assert read_results(tmp_path / "store/latest").outcome == "invalid"
+
+
+MARKED = """
+@pytest.mark.splitbrain(seed=3, op_timeout=2, nodes=2, reads="stale", time_limit=50)
+def test_marked(cluster):
+    pass
+"""
+
+
+@pytest.mark.parametrize(("options", "seed"), [([], 3), (["--seed=4"], 4)])
+def test_the_markers_options_apply_unless_the_command_line_has_them(tmp_path, options, seed):
+    (tmp_path / "test_it.py").write_text(HEAD.replace("WORLD", "sim") + MARKED)
+    assert "1 passed" in run([*PYTEST, "test_it.py", *options], tmp_path).stdout
+    record = read_test_record(tmp_path / "store/latest")
+    assert (record.seed, record.operation_timeout, len(record.nodes)) == (seed, 2, 2)
+    assert (record.reads, record.time_limit) == ("stale", 50)

@@ -81,9 +81,9 @@ def test_a_weaker_model_allows_the_stale_read_and_a_caught_failure_stays_in_the_
 
 def test_a_background_load_does_not_speak_for_the_tests_requests(start, tmp_path):
     with pytest.warns(UserWarning) as caught, start(workload="register", rate=20) as cluster:
-        cluster.client("n1").write("x", 1)
+        cluster.request("n1", "PUT", "/v1/kv/x", 1)
         cluster.sleep(2)
-    assert any("left out the keys (x)" in str(one.message) for one in caught)
+    assert any("left out the requests (PUT)" in str(one.message) for one in caught)
     assert read_results(tmp_path / "latest").outcome == "valid"
 
 
@@ -341,6 +341,7 @@ def test_a_close_during_an_error_claims_no_assertions(start, tmp_path):
     cluster = start()
     with pytest.raises(Refused):
         try:
+            cluster.client("n1").write("x", 1)
             cluster.kill("n1")
             cluster.client("n1").read("x")
         finally:
@@ -390,3 +391,4 @@ def test_a_list_of_nodes_and_an_unknown_method_get_their_remedies(start):
             cluster.isolate(cluster.others("n1"))
         with pytest.raises(AttributeError, match=r"no method 'get', only .*cas, .*read, .*write"):
             cluster.client("n1").get("x")
+        cluster.client("n1").read("x")
