@@ -17,9 +17,9 @@ from functools import cached_property
 from typing import Any, NamedTuple, TypeVar
 
 from splitbrain.checkers.membership.pools import MEMBERS
-from splitbrain.harness.faults.operations import list_fault_operations
 from splitbrain.harness.faults.timeline import (
     ClusterFaultState,
+    NodeRestartTimeline,
     find_kills_that_forced_elections,
     list_cluster_fault_states,
     list_transient_fault_states,
@@ -73,9 +73,8 @@ class MembershipHistory:
     """The conditions in `injected`, combined with the graceful departures."""
     departures: list[GracefulLeave]
     end_ns: int
-    kills: Sequence[tuple[str, int, int]] = ()
-    """Each killed node, and the times between which it died. `injected` lacks a death that began and ended
-    during another operation of the nemesis."""
+    restarts: NodeRestartTimeline
+    """`injected` lacks a restart that began and ended during another operation of the nemesis."""
     transient: Sequence[ClusterFaultState] = ()
     """The states within the gaps of `injected`, where operations of the nemesis overlap, in order."""
 
@@ -95,8 +94,8 @@ class MembershipHistory:
         known = injected
         for departure in departures:
             known = list(_mark_node_dead_after_graceful_leave(known, departure))
-        kills, transient = _list_kills(history), _list_transient_states(history, injected)
-        return MembershipHistory(names, found, injected, known, departures, end_ns, kills, transient)
+        restarts, transient = NodeRestartTimeline(history), _list_transient_states(history, injected)
+        return MembershipHistory(names, found, injected, known, departures, end_ns, restarts, transient)
 
     @cached_property
     def _views_by_observer(self) -> dict[str, tuple[list[int], list[MembershipView]]]:
@@ -136,7 +135,7 @@ class MembershipHistory:
         own = [one for one in self.departures if one.node == node]
         if any(one.leaving_ns <= end_ns and one.there_ns >= begin_ns for one in own):
             return False
-        if any(victim == node and first <= end_ns and last >= begin_ns for victim, first, last in self.kills):
+        if self.restarts.may_have_restarted(node, begin_ns, end_ns):
             return False
         if end_ns > self.injected[-1].end_ns:
             return False
@@ -208,15 +207,6 @@ class MembershipHistory:
             if observer in component:
                 return [node for node in self.nodes if node not in component]
         return []  # the observer is not running
-
-
-def _list_kills(history: History) -> list[tuple[str, int, int]]:
-    return [
-        (node, one.begun.time, one.completed.time)
-        for one in list_fault_operations(history)
-        if one.is_start and one.kind.kills and one.completed is not None
-        for node in one.record.nodes or ()
-    ]
 
 
 def _list_transient_states(

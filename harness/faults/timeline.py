@@ -495,39 +495,83 @@ def find_first_non_link_fault(history: History) -> Op | None:
     return None
 
 
+@dataclass(frozen=True, slots=True)
+class RestartSpan:
+    """The events between which a node's process may have ended, or started again."""
+
+    node: str | None
+    """None if it may be any node."""
+    first: Op
+    last: Op | None
+    """None if the span lasts until the end of the history."""
+
+
 class NodeRestartTimeline:
-    """The node restarts in a history. It tells whether a node may have restarted between two events."""
+    """The node restarts in a history, whichever fault caused them.
+
+    Each completion lists the nodes that were started since the one before, so those starts are known without
+    the fault's kind. The kind adds what no record shows, such as a restart inside an operator's action.
+    """
 
     def __init__(self, history: History) -> None:
-        self._replaced: dict[str, list[int]] = {}
-        """By node, the events by which its process had been killed, or started again."""
-        self._unseen: list[tuple[int, int]] = []
-        """The first and last event of each stretch in which any node may restart without an event."""
-        last = len(history)
-        lasting: dict[FaultId, int] = {}
-        for operation in list_nemesis_operations(history):
-            begun, record, starts = operation.begun, operation.record, operation.is_start
-            end = last if operation.completed is None else operation.completed.index
-            if not is_fault_operation(begun.f):  # Jepsen's `kill`, `start` and others
-                self._unseen.append((begun.index, end))
-                continue
-            # A start without a value may have been any variant, and an empty value gives the worst.
-            kind = get_fault_kind(operation.fault.kind, {}) if starts and not record.raw else operation.kind
-            if kind.restarts == "during the operation" or record.restarted:
-                self._unseen.append((begun.index, end))
-            if healed := [fault for fault in lasting if not starts and operation.ends(fault)]:
-                self._unseen.append((min(map(lasting.pop, healed)), end))
-            elif starts and (kind.restarts == "while it lasts" or (kind.kills and record.nodes is None)):
-                lasting.setdefault(operation.fault, begun.index)
-            elif starts and kind.kills:
-                self._record_restart(record.nodes, end)
-            elif not starts and kind.stop_starts != "none":  # also a node that had crashed
-                self._record_restart(record.nodes, begun.index)
-        self._unseen += [(begin, last) for begin in lasting.values()]
+        self._spans: list[RestartSpan] = []
+        self._active: dict[FaultId, Op] = {}
+        """The invocation of the start of each fault that has not been stopped."""
+        self._vague: set[FaultId] = set()
+        """Those of them during which any node may restart without an event."""
+        operations = list_nemesis_operations(history)
+        completions = (one.completed for one in list_fault_operations(history) if one.completed)
+        self._completions = sorted(completions, key=lambda op: op.index)
+        for operation in operations:
+            if is_fault_operation(operation.begun.f):
+                self._add_recorded_starts(operation)
+                self._add_effects_of_kind(operation)
+            else:  # Jepsen's `kill`, `start` and others
+                self._spans.append(RestartSpan(None, operation.begun, operation.completed))
+        self._spans += [RestartSpan(None, self._active[fault], None) for fault in self._vague]
+        self._by_node: dict[str, list[RestartSpan]] = {}
 
-    def _record_restart(self, nodes: Iterable[str] | None, event: int) -> None:
-        for node in nodes or ():
-            self._replaced.setdefault(node, []).append(event)
+    def _add_recorded_starts(self, operation: FaultOperation) -> None:
+        first = operation.begun
+        if self._active:  # such a fault may have started the node in the background
+            earlier = bisect_left(self._completions, first.index, key=lambda op: op.index)
+            first = self._completions[earlier - 1] if earlier else first
+        self._spans += [RestartSpan(node, first, operation.completed) for node in operation.record.restarted]
+        if operation.is_stop and operation.kind.stop_starts != "none":  # also a node that had crashed
+            nodes = operation.record.nodes or ()
+            self._spans += [RestartSpan(node, operation.begun, operation.completed) for node in nodes]
+
+    def _add_effects_of_kind(self, operation: FaultOperation) -> None:
+        fault, record = operation.fault, operation.record
+        begun, completed = operation.begun, operation.completed
+        # A start without a value may have been any variant, and an empty value gives the worst.
+        kind = get_fault_kind(fault.kind, {}) if operation.is_start and not record.raw else operation.kind
+        if kind.restarts == "during the operation":
+            self._spans.append(RestartSpan(None, begun, completed))
+        if not operation.is_start:
+            for healed in [*filter(operation.ends, self._active)]:
+                start = self._active.pop(healed)
+                if healed in self._vague:
+                    self._vague.remove(healed)
+                    self._spans.append(RestartSpan(None, start, completed))
+            return
+        self._active.setdefault(fault, begun)
+        if kind.restarts == "while it lasts" or (kind.kills and record.nodes is None):
+            self._vague.add(fault)
+        elif kind.kills:
+            self._spans += [RestartSpan(node, begun, completed) for node in record.nodes or ()]
+
+    def list_spans(self, node: str) -> list[RestartSpan]:
+        """Return when the node's process may have ended or started."""
+        if node not in self._by_node:
+            self._by_node[node] = [span for span in self._spans if span.node in (node, None)]
+        return self._by_node[node]
+
+    def may_have_restarted(self, node: str, begin_ns: int, end_ns: int) -> bool:
+        return any(
+            span.first.time <= end_ns and (span.last is None or span.last.time >= begin_ns)
+            for span in self.list_spans(node)
+        )
 
     def get_process_generation(self, node: str, event: int) -> int | None:
         """Return a number that identifies the node's process at the event with index `event`. It grows when
@@ -536,7 +580,7 @@ class NodeRestartTimeline:
         If two events have the same number, the node did not restart between them. Return None if the node may
         be restarting at that event.
         """
-        if any(begin <= event <= end for begin, end in self._unseen):
+        begun = [span for span in self.list_spans(node) if span.first.index <= event]
+        if any(span.last is None or event <= span.last.index for span in begun):
             return None
-        replaced = sum(one < event for one in self._replaced.get(node, ()))
-        return replaced + sum(end < event for _, end in self._unseen)
+        return len(begun)

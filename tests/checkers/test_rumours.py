@@ -4,6 +4,8 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
+import pytest
+
 from splitbrain.checkers.membership.rumours import UserEvents
 from splitbrain.harness.history import NEMESIS, History
 from splitbrain.harness.verdict import Verdict
@@ -134,6 +136,16 @@ def test_only_a_leader_that_was_restarted_for_an_election_may_forget(recorded):
 
     assert judge("n3", ["n3"]).valid == "valid"
     assert kinds(judge("n3", [])) == kinds(judge("n1", ["n1"])) == {"forgotten": 1}
+
+
+@pytest.mark.parametrize("restarted", ["n3", "n1"])
+def test_a_restart_counts_while_another_operation_of_the_nemesis_is_under_way(recorded, restarted):
+    """No state of the cluster is known during the slow operation, and a pause is not meant to restart."""
+    slow = [(2.1, NEMESIS, "info", "start-partition"), (2.8, NEMESIS, "info", "start-partition", {"cut": []})]
+    quick = fault(2.4, "stop-pause", {"nodes": [], "restarted": [restarted]})
+    faults = [slow[0], *quick, slow[1]]
+    verdict = judged(recorded, fire(1, "a"), looks(2, **all_of("a")), faults, looks(3, n1="a", n2="a"))
+    assert kinds(verdict) == ({} if restarted == "n3" else {"forgotten": 1})
 
 
 def test_those_out_of_reach_need_not_hear_of_it(recorded: Recorded) -> None:
