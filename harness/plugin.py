@@ -319,9 +319,7 @@ def splitbrain_promise(request: pytest.FixtureRequest) -> PromiseTestRun | Plann
     test = assembly.build_test(record)
     if test.promise is None:
         pytest.skip(f"skipped: {assembly.explain_missing_promise(test)}")
-    return PromiseTestRun(
-        config, record, test, request.node.user_properties, config.stash.get(_OVERLAP, None)
-    )
+    return PromiseTestRun(request.node, record, test, config.stash.get(_OVERLAP, None))
 
 
 def _build_record(config: pytest.Config, workload: str, nemesis: str) -> TestRecord:

@@ -5,7 +5,8 @@ Rules
 1. Only the built-in tests of built-in systems overlap. A user's test may prepare something before its run,
    and a user's adapter or system file may need a port or a file of the machine for itself.
 2. The workers' lines are shown as they come, whichever test pytest has reached.
-3. No worker outlives the session. If the session ends early, the runs are stopped as by Ctrl-C.
+3. No worker outlives the session. If the session ends early, the runs are stopped as by Ctrl-C, and the
+   store's index gets their results.
 4. A worker that stalls makes its run `unknown`.
 """
 
@@ -74,14 +75,14 @@ class OverlappingRuns:
         self._cleanup = ExitStack()
         self._directory = Path(self._cleanup.enter_context(open_guarded_directory()))
         self._outputs: list[TextIO] = []
-        self._is_interrupted = False
+        self.is_interrupted = False
 
     def has_started(self, name: str) -> bool:
         return any(one.job.record.name == name for one in (*self._group.running.values(), *self._ended))
 
     def has_runs(self) -> bool:
         """Return whether a run has started that the session has yet to follow."""
-        return bool(self._group.running or self._ended) and not self._is_interrupted
+        return bool(self._group.running or self._ended)
 
     def follow(self, name: str, terminal: TextIO) -> tuple[Path, Results] | None:
         """Copy the workers' output to `terminal` until this run ends, and return its directory and results.
@@ -113,12 +114,20 @@ class OverlappingRuns:
         """Stop the runs that have not ended, and wait until they have healed their faults."""
         with self._cleanup, suppress(KeyboardInterrupt):
             try:
-                if not self._is_interrupted:
+                if not self.is_interrupted:
                     self._interrupt()
                 while self._group.running:
-                    self._group.wait()
+                    self._ended += self._group.wait()
             finally:
                 self._group.close()
+            self._index_unreported_runs()
+
+    def _index_unreported_runs(self) -> None:
+        from splitbrain.harness.campaigns import index
+
+        for root in {one.updates[-1].parents[1] for one in self._ended if one.updates}:
+            with suppress(OSError):  # the session may have ended because its output was closed
+                index.update_or_print_error(root, sys.stderr)
 
     def _is_pending(self, name: str) -> bool:
         jobs = (*self._waiting, *(one.job for one in self._group.running.values()))
@@ -137,7 +146,7 @@ class OverlappingRuns:
         return Text("\n".join(lines), no_wrap=True, overflow="ellipsis")
 
     def _interrupt(self) -> None:
-        self._is_interrupted, self._waiting = True, []
+        self.is_interrupted, self._waiting = True, []
         for worker in self._group.running:
             worker.interrupt()
 
@@ -146,7 +155,7 @@ class OverlappingRuns:
         if directory is not None:
             with suppress(FileNotFoundError, store.StoreError):  # the store may have been full
                 return directory, store.read_results(directory)
-        if self._is_interrupted:
+        if self.is_interrupted:
             raise KeyboardInterrupt
         if ended is None or directory is None or not _has_events(directory / "history.jsonl"):
             return None

@@ -43,6 +43,7 @@ OUTCOME = "splitbrain"
 FALLBACK = "splitbrain_fallback"
 """The user property that says why the run was simulated, if it fell back. `--junitxml` shows it too."""
 
+_REPORTED: pytest.StashKey[list[tuple[str, Path, Results]]] = pytest.StashKey()
 _LARGE_BYTES = 100_000_000
 _NOTABLE_OUTAGE_SECONDS = 5.0
 """A shorter outage is an ordinary failover, which only `-v` shows."""
@@ -69,16 +70,15 @@ class PromiseTestRun:
 
     def __init__(
         self,
-        config: pytest.Config,
+        item: pytest.Item,
         record: TestRecord,
         test: Test,
-        properties: list[tuple[str, object]],
         overlap: OverlappingRuns | None = None,
     ) -> None:
         self._overlap = overlap
         """The session's runs, if workers perform them."""
-        self._config = config
-        self._properties = properties
+        self._session, self._config = item.session, item.config
+        self._properties = item.user_properties
         """The test's user properties. pytest-xdist sends them to the controller with the report."""
         self._record = record
         self._test = test
@@ -90,7 +90,6 @@ class PromiseTestRun:
         So is an open failure of `kept-failures/`.
         """
         from splitbrain.harness import execution
-        from splitbrain.harness.report.formatting import OUTCOME_NAMES
         from splitbrain.harness.run.recorder import UnwritableHistory
 
         if self._overlap is None or not self._overlap.has_started(self._record.name):
@@ -102,12 +101,18 @@ class PromiseTestRun:
             pytest.fail(make_lines_printable(f"{self._record.name}: setup failed: {missing}"), pytrace=False)
         except (store.StoreError, UnwritableHistory) as error:
             pytest.exit(str(error), returncode=store.EXIT_CODES["setup failed"])
+        except KeyboardInterrupt:
+            if self._overlap is None or not self._overlap.is_interrupted:
+                raise
+            self._stop_after_started_runs()
+            pytest.skip("interrupted before it had a verdict")
         record_outcome(self._properties, self._record.name, directory, results)
         record_start(self._config, self._test, results)
-        if _is_interrupted(results):
-            self._print_what_was_missing(directory, results)
-            outcome = OUTCOME_NAMES[results.outcome]
-            pytest.exit(f"interrupted; {self._record.name} so far: {outcome}, see {directory}")
+        self._config.stash.setdefault(_REPORTED, []).append((self._record.name, directory, results))
+        if _is_interrupted(results) or (self._overlap is not None and self._overlap.is_interrupted):
+            self._stop_after_started_runs()
+        if _is_interrupted(results) and results.outcome not in store.FAILED:
+            pytest.skip("interrupted")  # a part of a run is no pass
         xfail_if_open(results)
         if results.outcome == "allowed":
             pytest.xfail(make_lines_printable(results.summary))
@@ -115,13 +120,18 @@ class PromiseTestRun:
             kept = read_gate_or_exit(self._config, self._record.system).kept
             pytest.fail(explain_failure(self._record, directory, results, kept), pytrace=False)
 
-    def _print_what_was_missing(self, directory: Path, results: Results) -> None:
-        """Print the lines on service of an interrupted run, which gets no summary from pytest."""
-        from splitbrain.harness.report.overview import read_service_lines
+    def _stop_after_started_runs(self) -> None:
+        """End an interrupted session once each run that has started has had its test, and name the worst."""
+        from splitbrain.harness.judge.outcomes import WEIGHT
+        from splitbrain.harness.report.formatting import OUTCOME_NAMES
 
-        capture: Any = self._config.pluginmanager.getplugin("capturemanager")
-        with capture.global_and_fixture_disabled():
-            sys.stdout.writelines(f"{line}\n" for line in read_service_lines(directory, results))
+        if self._overlap is not None and self._overlap.is_interrupted and self._overlap.has_runs():
+            return
+        reason = "interrupted"
+        if reported := self._config.stash.get(_REPORTED, []):
+            name, directory, results = min(reversed(reported), key=lambda one: WEIGHT.index(one[2].outcome))
+            reason += f"; {name} so far: {OUTCOME_NAMES[results.outcome]}, see {directory}"
+        self._session.shouldstop = make_printable(reason)
 
     def _execute_run(self) -> tuple[Path, Results]:
         """Execute the run with pytest's capture disabled, so that its progress is visible."""
@@ -143,7 +153,8 @@ class PromiseTestRun:
             if self._overlap is not None and finished is None:
                 sys.stdout.write(f"{self._record.name} had no result in its worker. Repeating it.\n")
             directory, results = finished or self._run_in_store(self._record, self._test, gate)
-            if results.is_open and not _is_interrupted(results):
+            is_stopped = _is_interrupted(results) or bool(self._overlap and self._overlap.is_interrupted)
+            if results.is_open and not is_stopped:
                 directory, results = self._look_past_open_failure(directory, results, gate)
             # After a pass, the session goes on to another run, which updates the index for both.
             if not (finished and self._overlap and self._overlap.has_runs() and results.outcome == "valid"):
@@ -245,6 +256,8 @@ def _build_brief(directory: Path, results: Results, lines: list[str], account_le
     load = f" {results.operations:,} operations in {results.seconds:.1f} s." if results.operations else ""
     load += "".join(f" {one.details[OVERTIME]}" for one in results.verdicts if OVERTIME in one.details)
     details = [line for line in lines[2 : 1 + account_length] if not line.startswith(shown)]
+    if _is_interrupted(results):  # the user may have stopped the run because of its outage
+        details = []
     details += [line for line in lines if line.startswith(("tested:", "load:"))]
     if not results.operations:  # every test of a scripted suite would repeat it
         details += _format_disk_usage_warning(directory)

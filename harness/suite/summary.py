@@ -6,6 +6,8 @@ import textwrap
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from splitbrain.harness.options import read_options
 from splitbrain.harness.report.formatting import KNOWN_FAILURE, OUTCOME_NAMES
 from splitbrain.harness.store import FAILED, KEPT, location, ownership
@@ -47,7 +49,7 @@ def write_summary(terminal: Any, exit_code: int) -> None:
     skipped = [
         (report.nodeid.split("[")[-1].rstrip("]"), report.longrepr[2].removeprefix("Skipped: "))
         for report in terminal.getreports("skipped")
-        if "::test_promise[" in report.nodeid
+        if "::test_promise[" in report.nodeid and not hasattr(report, BRIEF)
     ]
     if not runs and not skipped:
         return
@@ -56,7 +58,10 @@ def write_summary(terminal: Any, exit_code: int) -> None:
     width = max(len(name) for name, *_ in [*runs, *skipped])
     columns = shutil.get_terminal_size().columns if sys.stdout.isatty() else None
     must_fit_screen = len(runs) > 3 and main_job.is_main_job(read_options(terminal.config.option))
-    for (name, outcome, (totals, *lines)), brief in zip(runs, briefs, strict=True):
+    ordered = [*zip(runs, briefs, strict=True)]
+    if exit_code == pytest.ExitCode.INTERRUPTED:  # the worst comes last, where the user is looking
+        ordered.sort(key=lambda pair: (pair[0][1] in FAILED, pair[0][1] not in KEPT))
+    for (name, outcome, (totals, *lines)), brief in ordered:
         if terminal.verbosity < 1:
             lines = [*(line for line in lines if line not in brief["details"]), brief["faults"]]
             if must_fit_screen and outcome == "valid":

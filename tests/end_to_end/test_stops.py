@@ -124,6 +124,27 @@ def test_a_terminated_run_has_a_report(tmp_path):
     assert (tmp_path / "store/latest/report.html").exists()
 
 
+def test_a_terminated_command_reports_the_failure_of_a_run_that_it_was_not_following(
+    tmp_path, real_processes
+):
+    words = ["--workload=set,append", "--nodes=3", "--time-limit=600", "--bug=AppliesTransactionsInPart"]
+    with start(tmp_path, *SPLITBRAIN, "test", *words, "--nemesis=none", "--junitxml=pytest.xml") as test:
+        history = tmp_path / "store/append-none/latest/history.jsonl"
+
+        def has_enough_transactions():
+            return history.exists() and history.read_bytes().count(b"\n") > 1500
+
+        wait_until(lambda: has_enough_transactions() or test.poll() is not None)
+        test.terminate()
+        output = test.communicate(timeout=120)[0]
+    assert test.returncode == pytest.ExitCode.INTERRUPTED, output
+    assert "interrupted; append-none so far: invalid" in output
+    assert output.index("\nset-none ", output.index("= splitbrain =")) < output.rindex("\nappend-none ")
+    assert "in progress" not in (tmp_path / "store/summary.md").read_text()
+    for file in "store/junit.xml", "pytest.xml":
+        assert 'failures="1"' in (tmp_path / file).read_text()
+
+
 @pytest.mark.parametrize("own", [signal.SIG_DFL, lambda *_: None])
 def test_a_cluster_gives_sigterm_back_and_spares_a_programs_handler(tmp_path, own):
     before = signal.signal(signal.SIGTERM, own)
