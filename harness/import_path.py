@@ -6,7 +6,10 @@ A node that runs another Python would otherwise import the harness's libraries i
 from __future__ import annotations
 
 import os
+import site
 import sys
+from functools import cache
+from pathlib import Path
 
 from splitbrain import ROOT
 
@@ -28,3 +31,12 @@ def restore_user_pythonpath() -> None:
     elif saved is not None:
         del os.environ["PYTHONPATH"]
     os.environ.pop(_SAVED, None)
+
+
+@cache
+def is_found_by_environment() -> bool:
+    """Return whether Python finds this copy of splitbrain without PYTHONPATH and pytest's `pythonpath`."""
+    directories = [Path(one) for one in site.getsitepackages()]
+    for listing in [file for directory in directories for file in directory.glob("*splitbrain*.pth")]:
+        directories += map(Path, listing.read_text().splitlines())  # an editable install
+    return any((directory / "splitbrain").resolve() == ROOT / "splitbrain" for directory in directories)

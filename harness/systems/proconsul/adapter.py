@@ -7,6 +7,7 @@ both are in `consul_api.promises`.
 from __future__ import annotations
 
 import asyncio
+import os
 import subprocess
 import sys
 from collections.abc import Collection, Mapping, Sequence
@@ -15,7 +16,9 @@ from typing import Any
 
 import msgspec
 
+from splitbrain import ROOT
 from splitbrain.harness.history import VersionedValue
+from splitbrain.harness.import_path import is_found_by_environment
 from splitbrain.harness.records import raft_logs
 from splitbrain.harness.records.availability import AvailabilityPromise
 from splitbrain.harness.records.log_patterns import LogPatterns
@@ -192,7 +195,7 @@ class Proconsul(System):
         self._maintenance.rotation.restarts += 1
         arguments = await self._write_config(cluster, options, node)
         program = options.agent or self._build_agent_command(cluster, options, node)
-        environment = {}
+        environment = {} if options.agent else _build_import_environment()
         if self.has_address_templates(cluster, options, node):
             environment["PROCONSUL_INTERFACES"] = format_interfaces(cluster.address(node))
         await cluster.start(node, [*program, "agent", *arguments], environment)
@@ -576,3 +579,13 @@ class Proconsul(System):
 
     def get_max_recovery_seconds(self, options: Options) -> float:
         return timing.compute_max_recovery_seconds(options)
+
+
+def _build_import_environment() -> dict[str, str]:
+    """Return the variables that make an agent import the copy of splitbrain that this process has imported.
+
+    In a second clone, pytest imports that clone, but the environment's Python finds the first.
+    """
+    if is_found_by_environment():
+        return {}
+    return {"PYTHONPATH": os.pathsep.join(filter(None, [str(ROOT), os.environ.get("PYTHONPATH")]))}
