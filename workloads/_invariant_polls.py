@@ -13,6 +13,7 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Step
 from splitbrain.harness.generator.core import fill_in_process_and_time
 from splitbrain.harness.history import History, Op
+from splitbrain.harness.judge.windows import Window
 
 _COUNT_PAUSE_NS = gen.nanoseconds(0.5)
 _COUNT_PAUSE_FACTOR = 4
@@ -91,22 +92,41 @@ class Overtime(msgspec.Struct, frozen=True):
         return replace(self, polls=polls, is_done=is_done, is_busy=False, next_ns=event.time + pause_ns)
 
 
-def has_work_moved(history: History, since_ns: int) -> bool:
-    """Return whether each check that was made since that time shows progress, or has nothing to wait for."""
+def is_earlier_work_done(history: History, due_ns: int, permitted: Sequence[Window]) -> bool:
+    """Return whether each check since `due_ns` shows all the work that was acknowledged before it.
+
+    `permitted` has the faults that may have lost operations. A count has no IDs, so it only has to grow.
+    """
     run, first, last = Run(history), dict[str, Poll | None](), Polls()
     for invoke, completion in history.pairs():
-        if invoke.f == "check" and invoke.time >= since_ns and completion is not None:
+        if invoke.f == "check" and invoke.time >= due_ns and completion is not None:
             last = last.add(invoke, completion)
             key = str(invoke.key)
             first[key] = first.get(key) or last.latest.get(key)
-    return all(one and _shows_progress(run, one, last.latest[key], since_ns) for key, one in first.items())
+    for key, earliest in first.items():
+        if earliest is None:  # the check has not succeeded yet
+            return False
+        latest = last.latest[key]
+        if latest.query.expect == "growth" and not _has_grown(run, earliest, latest, due_ns):
+            return False
+        if latest.query.expect != "growth" and _list_undone_ids(run, latest, due_ns, permitted):
+            return False
+    return True
 
 
-def _shows_progress(run: Run, first: Poll, last: Poll, since_ns: int) -> bool:
+def _has_grown(run: Run, first: Poll, last: Poll, since_ns: int) -> bool:
     sent = run.select(last.query)
-    recent = [key for key, one in sent.items() if one.effect == "ok" and one.invoke.time >= since_ns]
-    if last.query.expect == "growth":
-        return (last.result.count or 0) > (first.result.count or 0) or (bool(sent) and not recent)
-    listed, earlier = set[int]().union(*last.result.ids), set[int]().union(*first.result.ids)
-    is_up_to_date = not recent and listed.issuperset(run.list_living_ids(last.query))
-    return bool(listed - earlier) or not listed.isdisjoint(recent) or is_up_to_date
+    has_recent = any(one.effect == "ok" and one.invoke.time >= since_ns for one in sent.values())
+    return (last.result.count or 0) > (first.result.count or 0) or (bool(sent) and not has_recent)
+
+
+def _list_undone_ids(run: Run, poll: Poll, due_ns: int, permitted: Sequence[Window]) -> list[int]:
+    """Return the IDs from before `due_ns` that a listing lacks, and that the final checks would require."""
+    sent, listed = run.select(poll.query), set[int]().union(*poll.result.ids)
+    undone = []
+    for key in run.list_living_ids(poll.query):
+        one = sent[key]
+        is_due = key not in listed and one.end.time <= due_ns
+        if is_due and not any(window.may_take(one.invoke, one.end) for window in permitted):
+            undone.append(key)
+    return [] if poll.result.is_at_limit else undone

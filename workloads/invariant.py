@@ -37,6 +37,7 @@ from splitbrain.checkers.invariant import (
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
 from splitbrain.harness.history import History, Op
+from splitbrain.harness.judge.windows import list_windows
 from splitbrain.harness.records.failure_kinds import KINDS_BY_SOURCE, join_key
 from splitbrain.harness.systems.described.actions import Request
 from splitbrain.harness.systems.described.invariant import Check, Invariant
@@ -51,13 +52,14 @@ from splitbrain.harness.systems.described.invariant_client import (
     parse_count,
 )
 from splitbrain.harness.systems.described.load import START_SECONDS
+from splitbrain.harness.terms import build_terms
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.harness.worlds.cluster import OperationFollowingCluster
 from splitbrain.workloads._checkers import build_common_checkers
 from splitbrain.workloads._invariant_deletions import Deletions
-from splitbrain.workloads._invariant_polls import CountWatch, Overtime, has_work_moved
+from splitbrain.workloads._invariant_polls import CountWatch, Overtime, is_earlier_work_done
 
 BACKLOG_SECONDS = 60.0
 """For how long results may keep changing, in addition to `within`."""
@@ -161,8 +163,9 @@ class InvariantWorkload(Workload):
         checks = _build_round(test, "early")
         return [one for one in checks if one.value["expect"] in ("exactly once", "at least once", "growth")]
 
-    def has_work_moved(self, history: History, since_ns: int) -> bool:
-        return has_work_moved(history, since_ns)
+    def is_earlier_work_done(self, test: Test, history: History, due_ns: int) -> bool:
+        windows = list_windows(history, build_terms(test.promise, test.system, test.options))
+        return is_earlier_work_done(history, due_ns, windows)
 
     def build_wait_for_skew(self, test: Test, history: History, seconds: float) -> Source:
         """Return more checks, if work is missing that the nodes' clocks can delay by `seconds`."""

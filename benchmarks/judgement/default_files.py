@@ -22,7 +22,7 @@ def format_system_file(case: DefaultCase) -> str:
     if case.leader == "named":
         lines.append('leader = { request = "GET /leader" }')
     if case.layout in _NODES:
-        lines += [command, f"nodes = {_NODES[case.layout]}"]
+        lines += [command, f"nodes = {_NODES[case.layout]}", 'env = { PEERS = "{nodes}" }']
     else:
         lines.append('requests_to = ["api"]')
         for service in _SERVICES[case.layout]:

@@ -52,6 +52,7 @@ def validate_options(options: RunOptions | Options) -> None:
         _check_ports(options)
         _check_client(options)
         _check_system_file(options)
+        _check_leader_target(options, plan)
         note_public(names := resolve.list_node_names(options))
         nodes = len(names) // options.datacenters
         _check_datacenters(options)
@@ -209,6 +210,19 @@ def _check_client(options: RunOptions) -> None:
         raise WrongOption(f"--assertions: the {world} world cannot collect them")
     if options.assertions and options.containers:
         raise WrongOption("--assertions: a container that already runs cannot get a variable; use --compose")
+
+
+def _check_leader_target(options: RunOptions, plan: FaultPlan) -> None:
+    """Raise WrongOption for a fault on the leader of unrelated copies. Each would stay down in vain."""
+    description = resolve.read_system_file(options)
+    if description is None or description.has_peers or options.agent or options.share:
+        return
+    aimed = [fault.kind for fault in plan.faults if "leader" in fault.words]
+    if aimed and len(resolve.list_node_names(options)) > 1:
+        raise WrongOption(
+            f"{description.file} names no peers, so its nodes have no leader: write {aimed[0]}:one, or add "
+            "[leader] if they find each other by themselves"
+        )
 
 
 def _check_system_file(options: RunOptions) -> None:

@@ -15,6 +15,7 @@ from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.faults.kinds import FaultId, get_fault_kind
 from splitbrain.harness.faults.operations import is_fault_operation, is_fault_start, parse_fault_name
 from splitbrain.harness.history import Op
+from splitbrain.harness.judge.operations import is_write
 
 _OUTAGE_NS_MIN = 500_000_000
 """An operation that was answered sooner after its first attempt has not been out of service."""
@@ -51,6 +52,10 @@ class LiveService:
         """The keys of the faults after which the clients were served as before."""
         self.recovering: set[Hashable] = set()
         """The keys of the faults since then, unless a later restart may have repaired their damage."""
+        self._write_began_ns: dict[str | None, int] = {}
+        """When the latest write began that each node has served, also after a redirect."""
+        self._writing: set[int | str] = set()
+        """The processes whose open operation is a write."""
         self._active: set[FaultId] = set()
         self._working: set[_Subject] = set()
         self._tallies: dict[_Subject, _Tally] = {}
@@ -66,8 +71,13 @@ class LiveService:
             tally.last_ns = event.time
             tally.attempts += 1
             self._open[event.process] = subject, tally, event.time
+            if is_write(event):
+                self._writing.add(event.process)
             return
         subject, tally, began_ns = self._open.pop(event.process)
+        if event.type == "ok" and event.process in self._writing:
+            self._write_began_ns[event.answerer or event.node] = began_ns
+        self._writing.discard(event.process)
         if event.type == "ok":
             self._working.add(subject)
             self.first_success_ns = self.first_success_ns or event.time
@@ -94,6 +104,10 @@ class LiveService:
         if not is_fault_start(event.f):
             self._active -= concerned
         self._tallies = {}  # only the operations that begin from now on count
+
+    def list_writers(self, since_ns: int = 0) -> list[str]:
+        """Return the nodes that have served a write that began at this time or later."""
+        return [node for node, began_ns in self._write_began_ns.items() if node and began_ns >= since_ns]
 
     def accept_present_service(self) -> None:
         """Stop waiting for what a host now refuses, as a former primary refuses writes."""

@@ -8,8 +8,7 @@ Rules
 2. A takeover is awaited if the lost node has replicas that can go on without it, and it may have been the
    leader. After the loss of several nodes, it is awaited only if it is promised, or the user has named them.
    It is not awaited if the system declares that it has no failover.
-3. A takeover from one node is *required* if the user has aimed at the leader, or the system names a leader or
-   a time for its failover. Without one by the bound, the run is `unknown`.
+3. An awaited takeover from one node is *required*. Without one by the bound, the run is `unknown`.
 4. A fault that a promise of availability covers lasts until that promise is kept or broken. A broken one is
    watched until load cannot explain it, because its reruns share the processors.
 """
@@ -100,7 +99,7 @@ class Loss:
             away,
             leader if is_due else None,
             is_awaited=is_due or is_promised,
-            is_required=is_due and is_bearable and bool(is_aimed or has_leader or roles.failover_seconds),
+            is_required=is_due and is_bearable,
             is_promised=is_promised,
             is_symmetric=kind.cuts and leader is None and len(test.nodes) == 2,
         )

@@ -7,7 +7,8 @@ Rules
    together. Kinds that can be active together then overlap for at least half of the time limit. The run goes
    past its time limit for all this. Further faults follow only while they fit.
 2. If no leader is known, a fault on the leader is repeated for each replica. Unless the user has aimed at the
-   leader, that ends with the first takeover. If the user has, and no loss disturbs the clients, each replica
+   leader, that ends with the first takeover. If no loss disturbs the clients, and one node has served all
+   writes, that node stands in for the leader. Failing that, if the user has aimed at the leader, each replica
    is also lost for as long as a failover may take.
 3. A fault that has missed is tried again alone, unless the user has said when it starts.
 4. After a schedule with fixed times, a fault gets one more cycle if a restart may have hidden each of its
@@ -262,12 +263,27 @@ class TurnTaker:
             has_taken_over = False
             for _ in list_replicated_nodes(test.options) or test.nodes[:1]:
                 outcome = await self._take(replace(turn, seconds=seconds))
-                has_taken_over |= outcome.has_taken_over
+                # A slow response looks like a takeover too, but the same node goes on serving the writes.
+                has_taken_over |= outcome.has_taken_over and self._find_only_writer() is None
                 if outcome.knew_leader or outcome.was_in_vain or (has_taken_over and not is_aimed):
                     return
                 turn = replace(turn, min_seconds=0.0)
             if has_taken_over or outcome.wait is None:
                 return
+            if (writer := self._find_only_writer()) is not None:
+                # Clients that follow redirects still reach a primary that is cut off from its standbys.
+                start = Operation(turn.steps[0].f, writer)
+                await self._take(
+                    replace(turn, series=replace(turn.series, key=None), steps=[start], writer=writer)
+                )
+                return
+
+    def _find_only_writer(self) -> str | None:
+        """Return the replica that has served all writes, although the clients send them to several nodes."""
+        options, writers = self._test.options, self._service.list_writers()
+        is_primary = len(writers) == 1 and writers[0] in list_replicated_nodes(options)
+        asked = {self._test.get_node_of_thread(thread) for thread in range(self._test.concurrency)}
+        return writers[0] if is_primary and len(asked) > 1 else None
 
     def _find_aged_ns(self, kind: FaultKind) -> int:
         """Return from when on a fault of this kind must keep some writes, in spite of `loses`."""
@@ -396,6 +412,8 @@ def _describe_missing_takeover(test: Test, turn: Turn, loss: takeover.Loss, seco
     if turn.series.fault.until:
         slower += " and raise the fault's `duration`"
     victims = f"the leader {loss.leader}" if loss.leader else format_nodes(sorted(loss.away))
+    if turn.writer:
+        victims = f"{turn.writer}, which served all writes"
     return (
         f"No other node took over in the {seconds:.0f} s of the fault {turn.kind.name} on {victims}, so no "
         f"failover was tested. If the system needs longer, {slower}. If it has no failover, {none}."

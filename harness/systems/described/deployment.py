@@ -77,6 +77,8 @@ class Deployment:
     command: Sequence[str] | None = None
     nodes: int | None = 3
     """None if the file does not show whether its `command` is a single server or a replica."""
+    has_peers: bool = True
+    """False for copies of a `command` that the file connects neither to each other nor to a service."""
     port: int | None = None
     via: str | None = None
     """A proxy that passes each request on to the client's own node. Any other `via` is in `requests_to`."""
@@ -117,6 +119,7 @@ def read_deployment(reader: Reader) -> Deployment:
     deployment = Deployment(
         command=None if top.command is None else order[0].command,
         nodes=len(node_names) or top.nodes or _infer_node_count(reader.content),
+        has_peers=top.command is None or bool(top.service) or _infer_node_count(reader.content) is not None,
         port=top.port,
         via=via,
         settings=settings,

@@ -1,11 +1,13 @@
 """Faults that last until they have shown their result: in virtual time, and on real processes."""
 
+import asyncio
 import itertools
 import shutil
 import sys
 from collections import Counter
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -14,8 +16,10 @@ from benchmarks.judgement.defaults import DefaultCase
 from splitbrain import History
 from splitbrain.harness import assembly
 from splitbrain.harness.faults.timeline import list_injected_faults
+from splitbrain.harness.generator import Operation
 from splitbrain.harness.options import resolve
 from splitbrain.harness.options.parsing import parse_run_options
+from splitbrain.harness.run.cycle import FaultCycle, Turn
 from splitbrain.harness.run.turns import has_cycled_main_phase
 from tests.support.commands import get_only_run, require_programs, run_test
 
@@ -100,11 +104,13 @@ def test_a_fast_system_gets_more_faults_and_a_slow_one_longer_ones(play):
         ({}, "unknown"),
         ({"leader": "unnamed"}, "unknown"),
         ({"faults": "partition"}, "unknown"),
-        ({"faults": "partition", "leader": "unnamed", "followers": "reads"}, "valid"),
+        ({"faults": "partition", "leader": "unnamed", "followers": "reads"}, "unknown"),
+        ({"faults": "kill", "leader": "unnamed"}, "unknown"),
+        ({"faults": "kill", "leader": "unnamed", "declares": "no-failover"}, "valid"),
         ({"declares": "no-failover"}, "valid"),
     ],
 )
-def test_a_missing_takeover_is_unknown_if_the_user_or_the_file_speaks_of_a_leader(play, changes, outcome):
+def test_a_missing_takeover_is_unknown_unless_the_file_says_that_there_is_no_failover(play, changes, outcome):
     run = play(replace(CLUSTER.twin, takeover="never", **changes))
     assert run["outcome"] == outcome, run["summary"]
     if outcome == "unknown":
@@ -130,6 +136,18 @@ def test_no_fault_starts_before_a_slow_recovery_is_over(play):
     run = play(replace(SERVER.twin, recovery="15s"), "--time-limit=90")
     gaps = [later.begin_ns - one.end_ns for one, later in zip(run["faults"], run["faults"][1:], strict=False)]
     assert len(gaps) >= 3 and min(gaps) > 15e9
+
+
+@pytest.mark.parametrize(("kind", "recovery_phases"), [("kill", 1), ("pause", 0)])
+def test_only_a_restart_waits_for_the_recovery_phase_although_the_clients_are_served(kind, recovery_phases):
+    """A prompt return of the service would miss a relapse, which the restart would then repair."""
+    test = assembly.build_test(resolve.build_test_record(parse_run_options(["--world=sim"]), "set", kind))
+    service = Mock(recovering={"an earlier fault"})
+    cycle = FaultCycle(test, Mock(now=lambda: 0), Mock(), Mock(), service, AsyncMock())
+    cycle._await_prompt_recovery = AsyncMock(return_value=True)
+    cycle.await_whole_recovery = AsyncMock()
+    asyncio.run(cycle.await_recovery(Turn(test.nemesis.series[0], [Operation(f"start-{kind}")], 1.0)))
+    assert cycle.await_whole_recovery.await_count == recovery_phases
 
 
 @pytest.mark.parametrize(
@@ -220,6 +238,44 @@ def test_real_programs_that_passed_with_a_bug_and_their_twins(tmp_path, file, op
     text = (tmp_path / file).read_text()
     (tmp_path / file).write_text(text.partition(old)[0] if new == "#" else text.replace(old, new))
     run = get_only_run(run_test(tmp_path, f"--system={file}", option, "--seed=1"))
+    assert run["outcome"] == outcome, run["summary"]
+
+
+NO_FAILOVER = "[available]\nwithout = []\n"
+
+
+@pytest.mark.usefixtures("real_processes")
+@pytest.mark.parametrize(
+    ("arguments", "declaration", "nemesis", "outcome"),
+    [
+        pytest.param("10", "", "partition", "invalid", id="two primaries"),
+        pytest.param("3 broken", "", "kill", "unknown", id="broken failover", marks=NIGHTLY),
+        pytest.param("0", "", "partition", "unknown", id="no failover", marks=NIGHTLY),
+        pytest.param("0", NO_FAILOVER, "partition", "valid", id="declared", marks=NIGHTLY),
+    ],
+)
+def test_standbys_that_redirect_need_no_leader_table(tmp_path, arguments, declaration, nemesis, outcome):
+    shutil.copytree(Path(__file__).with_name("programs"), tmp_path, dirs_exist_ok=True)
+    text = (tmp_path / "standby.toml").read_text().replace("{nodes} 10", f"{{nodes}} {arguments}")
+    (tmp_path / "standby.toml").write_text(text + declaration)
+    run = get_only_run(run_test(tmp_path, "--system=standby.toml", f"--nemesis={nemesis}", "--seed=1"))
+    assert run["outcome"] == outcome, run["summary"]
+    assert outcome != "unknown" or "No other node took over" in run["summary"]
+
+
+@pytest.mark.usefixtures("real_processes")
+@pytest.mark.parametrize(
+    ("flag", "outcome"), [("", "invalid"), (" fixed", "valid")], ids=["forgets its batch", "correct"]
+)
+@NIGHTLY
+def test_a_restart_of_the_worker_repairs_no_stuck_work(tmp_path, flag, outcome):
+    require_programs("redis-server")
+    shutil.copytree(Path(__file__).with_name("programs"), tmp_path, dirs_exist_ok=True)
+    text = (tmp_path / "mailer.toml").read_text().replace("mailer.py worker", f"mailer.py worker{flag}")
+    (tmp_path / "mailer.toml").write_text(
+        'recovery = "15s"\n' + text.replace("python3", sys.executable) + 'within = "5s"\n'
+    )
+    run = get_only_run(run_test(tmp_path, "--system=mailer.toml", "--nemesis=kill", "--seed=1"))
     assert run["outcome"] == outcome, run["summary"]
 
 
