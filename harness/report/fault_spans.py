@@ -50,6 +50,8 @@ class FaultSpan:
     stopped: float = 0.0
     """When the nemesis stopped it. A fault at a system call may end long before that."""
     kind: str = ""
+    noun: str = ""
+    """The name under which it is counted. A variant of its kind may have its own, such as "power cut"."""
     is_at_request: bool = False
     """Whether it hit one request, at whose arrow the diagram of calls marks it."""
     sentence: str = ""
@@ -199,6 +201,7 @@ def _build_span(fault: Fault, nodes: Sequence[str], narrator: FaultNarrator, lea
         leaders=tuple(leads),
         mechanism=record.explain(begin),
         kind=fault.kind,
+        noun=kind.noun if fault.kind in KINDS else "",
         is_at_request=isinstance(record, RequestRecord),
         is_ambient=kind.is_ambient,
         may_lose_data=fault.kind in KINDS and (kind.loses_unsynced or kind.damages_disk),

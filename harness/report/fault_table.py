@@ -113,13 +113,18 @@ def list_fault_rows(run: StoredRun, spans: Sequence[FaultSpan], leaders: Leaders
     return [replace(row, number=number) for number, row in enumerate(rows, 1)]
 
 
+def _get_noun(row: FaultRow) -> str:
+    if row.span is not None and row.span.noun:
+        return row.span.noun
+    return (KINDS[row.kind].noun if row.kind in KINDS else "") or row.kind
+
+
 def count_faults(rows: Sequence[FaultRow]) -> str:
     """Return a sentence that counts the faults by kind."""
     if not rows:
         return "No fault was injected."
-    kinds = Counter(row.kind for row in rows)
-    nouns = {kind: KINDS[kind].noun or kind if kind in KINDS else kind for kind in kinds}
-    counts = join_words([f"{nouns[kind]} ({count:,})" for kind, count in kinds.items()])
+    nouns = Counter(map(_get_noun, rows))
+    counts = join_words([f"{noun} ({count:,})" for noun, count in nouns.items()])
     text = f"{pluralize(len(rows), 'fault')} in all: {counts}."
     missed = sum(row.has_missed for row in rows)
     return f"{text} {missed:,} of them had no effect." if missed else text
