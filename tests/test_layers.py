@@ -206,5 +206,3 @@ def test_the_tree_in_the_manual_has_the_order_of_the_layers(prefix):
     listed = [name for name in read_tree_of_manual() if name in height]
     assert listed
     assert listed == sorted(listed, key=height.get, reverse=True)
-
-

@@ -12,17 +12,18 @@ import math
 from collections.abc import Iterator, Sequence
 from functools import partial
 from operator import attrgetter, eq
-from typing import Any
+from typing import Any, Literal
 
 import msgspec
 
 from splitbrain.checkers.evidence.operations import OperationsRecover
-from splitbrain.checkers.evidence.requirement import Finding, ObservedRun, Requirement
+from splitbrain.checkers.evidence.requirement import Collector, Finding, ObservedRun, Progress, Requirement
 from splitbrain.checkers.locks import Locks
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
 from splitbrain.harness.history import Op
 from splitbrain.harness.systems.clients import Disconnected, Refused
+from splitbrain.harness.systems.declared import find_longest_recovery
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster
@@ -34,8 +35,12 @@ USES_MAX = 4
 SLOW, SLOW_NS = 3, 5_000_000_000
 """One holder in `SLOW` stalls for `SLOW_NS` before its first write, as in a long garbage collection. That is
 longer than a session's TTL."""
-FREE_SECONDS = 6.0
-"""The maximum time for which a silent client keeps a lock, unless the promise has a longer `lease`."""
+_WATCH_SECONDS = 6.0
+"""For how long every run watches the locks after the last fault. A holder that stalls keeps its lock almost
+as long."""
+_LATE_SERVICE_SECONDS = 10.0
+"""How much longer than the recovery's deadline a run waits for a lock. The checker counts that deadline from
+the first success after the heal."""
 _EXPIRY_SECONDS = 1.0
 """How late a system may notice that a lease has ended."""
 READS = 0.2
@@ -65,7 +70,7 @@ class Lock(Workload):
     )
 
     def generator(self, test: Test) -> Source:
-        return LockGenerator(adds_keys=_get_free_seconds(test) > FREE_SECONDS)
+        return LockGenerator(adds_keys=_get_free_seconds(test) > _WATCH_SECONDS)
 
     def final_generator(self, test: Test) -> Source:
         """Make each client acquire, use and release a private lock once.
@@ -91,10 +96,11 @@ class Lock(Workload):
         )
 
     def list_requirements(self, test: Test) -> Sequence[Requirement]:
-        return [
+        requirements = [
             OperationsRecover(["acquire"], grace_seconds=_get_wait_seconds(test), on_every_node=False),
             _NewLockIsUsable(),
         ]
+        return [*requirements, _LocksAreFreed()] if _get_lease(test) is None else requirements
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         return _build_checker(test, fencing=True), *build_common_checkers(test)
@@ -141,24 +147,76 @@ class _NewLockIsUsable(Requirement):
             yield Finding("missing", "recovery", sentence, needs_recovery=True, example=uses[-1])
 
 
+class _TakenLocks:
+    """The shared locks that have been refused for longer than any live holder keeps one."""
+
+    def __init__(self) -> None:
+        self._shared = {f"l{number}" for number in range(KEYS)}
+        self._first_refusal_ns: dict[str, int] = {}
+        self.taken: dict[str, Op] = {}
+        """The latest refusal of each."""
+
+    def record(self, completion: Op) -> None:
+        key = str(completion.key)
+        if key not in self._shared or completion.f not in ("acquire", "use"):
+            return
+        if completion.type == "ok":
+            self._first_refusal_ns.pop(key, None)
+            self.taken.pop(key, None)
+        elif (completion.f, completion.type) == ("acquire", "fail"):
+            since_ns = self._first_refusal_ns.setdefault(key, completion.time)
+            if completion.time - since_ns > gen.nanoseconds(_WATCH_SECONDS):
+                self.taken[key] = completion
+
+    def is_complete(self) -> bool:
+        return not self.taken
+
+
+class _LocksAreFreed(Requirement):
+    """The requirement that keeps a recovery going while a lock stays taken, because its lease is unknown."""
+
+    grace_seconds = _LATE_SERVICE_SECONDS
+
+    def create_collector(self, progress: Progress) -> Collector | None:
+        return self._watch(progress.read_run()) if progress.read_run else None
+
+    def check(self, run: ObservedRun) -> Iterator[Finding]:
+        for key, refusal in self._watch(run).taken.items():
+            sentence = f"The lock {key} was still taken when the run ended."
+            yield Finding("missing", "recovery", sentence, needs_recovery=True, example=refusal)
+
+    def _watch(self, run: ObservedRun) -> _TakenLocks:
+        locks = _TakenLocks()
+        if run.heal_ns is not None:
+            for _, completion in run.iter_completed(run.heal_ns):
+                locks.record(completion)
+        return locks
+
+
+def _get_lease(test: Test) -> float | Literal["none"] | None:
+    return test.promise.lease if test.promise else None
+
+
 def _get_free_seconds(test: Test) -> float:
     """Return how soon an abandoned lock must be free. A holder that stalls may keep a short lease alive."""
-    lease = test.promise.lease if test.promise else None
-    return math.inf if lease == "none" else max(FREE_SECONDS, (lease or 0.0) + _EXPIRY_SECONDS)
+    lease = _get_lease(test)
+    if lease is None:
+        return max(_WATCH_SECONDS, find_longest_recovery(test.system, test.options)[0])
+    return math.inf if lease == "none" else max(_WATCH_SECONDS, lease + _EXPIRY_SECONDS)
 
 
 def _get_wait_seconds(test: Test) -> float:
-    seconds = _get_free_seconds(test)
-    return FREE_SECONDS if math.isinf(seconds) else seconds
+    return _get_free_seconds(test) if isinstance(_get_lease(test), int | float) else _WATCH_SECONDS
 
 
 def _build_checker(test: Test, *, fencing: bool = False, requires_expiry: bool = False) -> Locks:
-    if test.promise and isinstance(test.promise.lease, int | float):
-        advice = f"The promise's `lease` is {test.promise.lease:g} s."
+    if isinstance(lease := _get_lease(test), int | float):
+        advice = f"The promise's `lease` is {lease:g} s."
     else:
         advice = (
-            f"By default, a lock must be free after {FREE_SECONDS:g} s. If that is wrong, give the promise "
-            f'a `lease`, as in promises.{test.workload.name}.lease = "30s", or "none" if it never ends.'
+            "By default, a lock must be free by the deadline of the recovery. If that is wrong, give the "
+            f'promise a `lease`, as in promises.{test.workload.name}.lease = "30s", or "none" if it never '
+            "ends."
         )
     return Locks(
         fencing, free_seconds=_get_free_seconds(test), requires_expiry=requires_expiry, advice_if_taken=advice

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from splitbrain.harness.history import FAIL, INFO, OK, OPEN, History
 from splitbrain.harness.history.cells import Column, Pool
 from splitbrain.harness.judge import cutoff, doubts, refusals, restarts, resumed, third_party
-from splitbrain.harness.judge.outages import SURVIVES, ExemptOutages, note_unsurvivable_faults
+from splitbrain.harness.judge.outages import OUTAGES, SURVIVES, ExemptOutages, note_unsurvivable_faults
 from splitbrain.harness.judge.outcomes import WEIGHT, problem_to_outcome, verdict_to_outcome
 from splitbrain.harness.store import KEPT, Outcome, ProblemRecord, Results
 from splitbrain.harness.store.anomalies import classify_anomalies
@@ -114,6 +114,8 @@ def decide(verdicts: Sequence[Verdict], problems: Sequence[ProblemRecord], safet
     reasons = [*_list_reasons([one for one in verdicts if not exempt.is_unchecked(one)], problems)]
     if not verdicts:
         reasons.append(("unknown", "nothing was checked"))
+    elif _has_waived_outage(verdicts, problems, exempt):
+        reasons.append(("allowed", "The system did not recover, which its promise permits after that fault."))
     elif is_safety_only:
         reasons.append(("valid", "No safety property was violated. Nothing else was checked."))
     outcome, summary = _pick_most_severe(reasons)
@@ -173,6 +175,16 @@ def _list_reasons(
     for problem in problems:
         if problem.excuse is not None and problem.excuse.kind == "doubt":
             yield "unknown", f"{problem.message.removesuffix('.')}. {problem.excuse.reason}"
+
+
+def _has_waived_outage(
+    verdicts: Sequence[Verdict], problems: Sequence[ProblemRecord], exempt: ExemptOutages
+) -> bool:
+    """Return whether the system stayed down after a fault from which its own promise waives the recovery."""
+    if not any(one.recovery_exempt for one in verdicts):
+        return False
+    has_problem = any(one.kind in OUTAGES and one.excuse is not None for one in problems)
+    return has_problem or any(one.valid == "invalid" and exempt.is_unchecked(one) for one in verdicts)
 
 
 def _says_nothing(verdict: Verdict) -> bool:

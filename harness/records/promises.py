@@ -128,7 +128,7 @@ class Promise:
     """How long a node that is cut off from all others may keep serving. It holds even without `given`."""
     lease: float | Literal["none"] | None = None
     """For `lock` and `mutex`, the seconds for which a silent client keeps a lock, or "none" if it may keep it
-    for ever. By default, a lock must be free after 6 seconds."""
+    for ever. By default, a lock must be free by the deadline of the recovery."""
 
     def __post_init__(self) -> None:
         lease = self.lease
@@ -163,6 +163,14 @@ class Promise:
         if outages := [str(one) for one in self.unless if not one.permits_loss]:
             text = f"{text.removesuffix('.')}. It need not recover from {' or '.join(outages)}."
         return text if self.given else f"Not promised, though many rely on it: {text}"
+
+
+ASYNCHRONOUS_REPLICATION = (
+    Exemption("failover", only_loses_writes=False),
+    Exemption("crash", only_loses_writes=False),
+)
+"""The exceptions of a system that acknowledges a write before its replicas have it. A crash counts, because a
+primary that restarts before it is replaced also takes its unsynced writes from the replicas."""
 
 
 def add_scheduling_margin(seconds: float, speed: float) -> float:

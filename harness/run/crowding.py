@@ -1,6 +1,6 @@
 """Measures whether the processors were saturated, which excuses a late system (`harness.run.lateness`).
 
-Hunts and script replays run many clusters at once, and use this. Other runs hold the system to its bounds.
+Runs use this if they overlap others, as in hunts, or if their deadline is only a built-in adapter's estimate.
 """
 
 from __future__ import annotations

@@ -14,6 +14,7 @@ from splitbrain.harness.generator import Generator, Operation
 from splitbrain.harness.generator.core import get_own_key
 from splitbrain.harness.generator.timing import stagger_bursts
 from splitbrain.harness.history import COMPARE, NEMESIS, Op
+from splitbrain.harness.judge.windows import Terms, list_windows
 from splitbrain.harness.run import aftermath, assertions, final_phase, lateness, replicas, rotations
 from splitbrain.harness.run.client_restarts import ClientRestarts
 from splitbrain.harness.run.continuation import Continuation, ContinuationPhase
@@ -312,7 +313,8 @@ class PhaseRunner:
             await ContinuationPhase(test, test.resumption, self.driver, self._run_recovery_phase).run()
         if script is not None and script.healed_ns and not problems.is_fatal():
             await self.driver.idle_until(script.recovered_ns)
-        if test.has_load and not problems.is_fatal() and (script is None or script.final):
+        has_final_reads = test.has_load and (script is None or script.final)
+        if has_final_reads and not problems.is_fatal() and not self._is_down_by_right():
             recover = self._recover_from_relapse if self._may_watch() else None
             await final_phase.run_final_phase(
                 test, self.cluster, self.driver, has_recovered=self._has_recovered, recover=recover
@@ -339,6 +341,14 @@ class PhaseRunner:
             problems.add("client", why, code="client-frozen")
         if test.options.assertions:
             await self.driver.run_generator(gen.nemesis(Operation(COLLECT_ASSERTIONS)))
+
+    def _is_down_by_right(self) -> bool:
+        """Return whether the system has failed to recover from a fault after which it promises nothing."""
+        test = self.test
+        if not self.problems.has_kind("recovery") or test.promise is None:
+            return False
+        waivers = [one for one in test.promise.unless if not (one.recovers or one.only_loses_writes)]
+        return bool(list_windows(self.injector.build_history(), Terms(test.nodes, unless=waivers)))
 
     def _may_watch(self) -> bool:
         """Return whether the run may send more operations. A replay and crash images have fixed ones."""

@@ -10,7 +10,7 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
-from splitbrain.harness import assembly, execution, store
+from splitbrain.harness import assembly, execution, registry, store
 from splitbrain.harness.campaigns.night.gate import Gate, read_kept_records
 from splitbrain.harness.history import History
 from splitbrain.harness.import_path import restore_user_pythonpath
@@ -25,6 +25,9 @@ from splitbrain.harness.suite import main_job
 from splitbrain.harness.test import Test
 from splitbrain.harness.workers.pool import Job
 from splitbrain.harness.worlds.catalogue import get_world_traits
+
+_OWN_SYSTEMS = ("proconsul", "memory")
+"""The systems whose deadlines follow from their own timers."""
 
 
 class RunJob(Job[Path]):
@@ -56,7 +59,7 @@ class RunJob(Job[Path]):
         supervisor.is_brief = self.is_brief
         supervisor.notes_overtime = not (self.is_brief and main_job.is_main_job(self.options))
         supervisor.list_standings = gate.list_standings if gate.kept else None
-        if is_overlapping and not test.is_simulated:
+        if (is_overlapping or _has_guessed_deadline(record)) and not test.is_simulated:
             supervisor.create_load_monitor = CpuLoadMonitor
         # An open failure is no failure of the test, and a run must go on to find the others.
         supervisor.ends_at_failure = main_job.is_main_job(self.options) and not gate.kept
@@ -72,6 +75,11 @@ class RunJob(Job[Path]):
         destination = execution.Destination(Path(self.options.store), began, review=review)
         run = Run(record, test, resolve.build_world(self.options))
         return execution.run_in_store(run, destination, supervisor)
+
+
+def _has_guessed_deadline(record: TestRecord) -> bool:
+    """Return whether a built-in adapter has estimated the time that another project's system may take."""
+    return record.system in registry.SYSTEMS and record.system not in _OWN_SYSTEMS
 
 
 def preload_modules(job: RunJob) -> None:

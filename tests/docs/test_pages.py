@@ -111,8 +111,6 @@ def test_every_page_is_within_two_clicks_of_the_readme():
     assert {page.resolve() for page in PAGES} - first - second == set()
 
 
-
-
 def test_each_finding_has_the_status_that_the_list_gives_it():
     listing = (DOCS / "reference" / "known-bugs.md").read_text()
     for page in (DOCS / "found").glob("*.md"):

@@ -36,8 +36,6 @@ def list_blocks(page, language):
     return re.findall(rf"^```{language}\n(.*?)^```", page.read_text(), re.M | re.S)
 
 
-
-
 def read_outcome(directory):
     return store.read_results(directory / "store" / "latest").outcome
 
@@ -54,8 +52,6 @@ def run(commands, directory, exit_code=0):
     )
     assert done.returncode == exit_code, done.stdout + done.stderr
     return done.stdout
-
-
 
 
 def test_the_tutorials_show_whole_example_files_and_link_the_others():

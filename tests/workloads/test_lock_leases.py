@@ -15,10 +15,13 @@ from splitbrain.harness.systems.described.system import create_system_from_file
 from splitbrain.workloads import lock
 
 STUCK = "locks:lock-is-not-free"
+RECOVERY_SECONDS = 40
 
 
 def make_test(lease):
-    return SimpleNamespace(promise=Promise("One holder", lease=lease), workload=lock.Mutex())
+    system = SimpleNamespace(get_max_recovery_seconds=lambda options: RECOVERY_SECONDS)
+    promise = Promise("One holder", lease=lease)
+    return SimpleNamespace(promise=promise, workload=lock.Mutex(), system=system, options=None)
 
 
 @pytest.fixture
@@ -39,8 +42,8 @@ def check(monkeypatch):
 @pytest.mark.parametrize(
     ("lease", "refused_at", "advice"),
     [
-        (None, 5, ""),
-        (None, 20, 'promises.mutex.lease = "30s"'),
+        (None, RECOVERY_SECONDS, ""),
+        (None, RECOVERY_SECONDS + 1, 'promises.mutex.lease = "30s"'),
         (30, 30, ""),
         (30, 33, "The promise's `lease` is 30 s."),
         ("none", 9000, ""),
@@ -67,7 +70,7 @@ def test_two_holders_come_first_whatever_the_lease(check, lease):
     assert keys == ["locks:two-holders-at-once", *[STUCK] * (lease != "none")]
 
 
-@pytest.mark.parametrize(("lease", "goes_on"), [(None, False), (30, True), ("none", True)])
+@pytest.mark.parametrize(("lease", "goes_on"), [(3, False), (None, True), (30, True), ("none", True)])
 def test_clients_get_further_locks_if_the_abandoned_ones_stay_taken(lease, goes_on):
     taken = {f"l{number}" for number in range(lock.KEYS)}
 

@@ -46,14 +46,18 @@ from splitbrain.harness.worlds import Cluster, ClusterOfExistingNodes
 
 GUARANTEES = "etcd documentation, KV API guarantees"
 WATCHES = "Watches are ordered, unique, reliable, atomic, resumable and bookmarkable"
+_LOCK_SECONDS = 5.0
+"""The longest time for which the lease of a silent client keeps its lock."""
 LOCKS = Promise(
     "A holder may lose the lock without knowing it; revisions are fencing tokens",
     "etcd documentation, Notes on the usage of lock and lease",
+    lease=_LOCK_SECONDS,
 )
 MUTEX = Promise(
     "A lock has one holder at a time",
     "etcd documentation, Notes on the usage of lock and lease",
     given=False,
+    lease=_LOCK_SECONDS,
 )
 LEASES = Promise(
     "A lease lasts for its TTL after each keep-alive; when it expires or is revoked, its keys are deleted",

@@ -20,6 +20,7 @@ from dataclasses import replace
 from typing import Any
 
 from splitbrain.harness.records.known import KnownResult
+from splitbrain.harness.records.promises import ASYNCHRONOUS_REPLICATION
 from splitbrain.harness.remedies import describe_missing_dependency
 from splitbrain.harness.systems import Exemption, Options, Promise, System, await_nodes
 from splitbrain.harness.systems.kafka import settings as kafka_settings
@@ -87,7 +88,9 @@ class Kafka(System):
             return {name: replace(one, unless=unless) for name, one in promises.items()}
         setting = "unclean.leader.election.enable=true" if awaits_all else "acks=1"
         return {
-            name: replace(one, sentence=f"{one.sentence}, even with {setting}", given=False)
+            name: replace(
+                one, sentence=f"{one.sentence}, even with {setting}", unless=ASYNCHRONOUS_REPLICATION
+            )
             for name, one in promises.items()
         }
 

@@ -16,6 +16,7 @@ from typing import Any
 
 from splitbrain.harness.records.known import KnownResult
 from splitbrain.harness.records.log_patterns import LogPatterns
+from splitbrain.harness.records.promises import ASYNCHRONOUS_REPLICATION
 from splitbrain.harness.remedies import describe_missing_dependency
 from splitbrain.harness.systems import Exemption, Options, Promise, await_nodes
 from splitbrain.harness.systems.clients import Refused
@@ -77,11 +78,12 @@ class Patroni(postgres.Postgres):
             )
         if len(list_database_nodes(options)) == 1:  # there is no failover
             return dict.fromkeys(("set", "register"), replace(postgres.FRESH, unless=tuple(unless)))
+        if not patroni_settings.is_synchronous(options):
+            unless += ASYNCHRONOUS_REPLICATION
         kept = Promise(
             "Only a node with all acknowledged writes becomes the primary",
             MODES,
             "consistent-prefix",
-            given=patroni_settings.is_synchronous(options),
             unless=tuple(unless),
             # A commit whose wait for the standby is cancelled becomes visible, and may still be lost.
             durable_reads=False,

@@ -19,6 +19,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness.records.known import KnownResult
+from splitbrain.harness.records.promises import ASYNCHRONOUS_REPLICATION
 from splitbrain.harness.remedies import describe_missing_dependency
 from splitbrain.harness.systems import Exemption, Options, Promise, System, await_nodes
 from splitbrain.harness.systems.clients import Indeterminate, Refused
@@ -157,7 +158,8 @@ class RabbitMQ(System):
             mirrored = "A confirmed message is with all mirrors, and is delivered at least once"
             source = "RabbitMQ documentation, Classic Queue Mirroring"
             # A failover to an unsynchronised mirror loses messages, and so does healing a partition.
-            return {"queue": Promise(mirrored, source, "at-least-once", given=len(options.nodes) == 1)}
+            unless = ASYNCHRONOUS_REPLICATION if len(options.nodes) > 1 else ()
+            return {"queue": Promise(mirrored, source, "at-least-once", unless=unless)}
         return {"queue": queue, "stream": log}
 
     def find_setup_problem(self, options: Options) -> str | None:

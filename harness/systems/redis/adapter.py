@@ -12,11 +12,12 @@ import shlex
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness.records.known import KnownResult
 from splitbrain.harness.records.log_patterns import LogPatterns
-from splitbrain.harness.records.promises import add_scheduling_margin
+from splitbrain.harness.records.promises import ASYNCHRONOUS_REPLICATION, add_scheduling_margin
 from splitbrain.harness.remedies import describe_missing_dependency
 from splitbrain.harness.systems import Exemption, Options, Promise, System
 from splitbrain.harness.systems.clients import Indeterminate, Refused
@@ -106,6 +107,7 @@ class Redis(System):
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
         source = WAIT if get_required_replica_acks(options) else SENTINELS
+        evicts = collect_setting_values(options, "maxmemory-policy", "noeviction") != {"noeviction"}
         if len(options.nodes) == 1:
             # A container may persist nothing.
             unless = (
@@ -114,7 +116,7 @@ class Redis(System):
                 else _list_faults_that_lose_writes(options)
             )
             alone = Promise("One server is linearizable", PERSISTENCE, "linearizable", unless=unless)
-            if collect_setting_values(options, "maxmemory-policy", "noeviction") != {"noeviction"}:
+            if evicts:
                 alone = Promise("An acknowledged write is not evicted", EVICTION, "linearizable", given=False)
             # The collections' checkers cannot tell which write was lost.
             lax = replace(alone, unless=tuple(replace(one, window_seconds=None) for one in alone.unless))
@@ -123,22 +125,16 @@ class Redis(System):
                 **dict.fromkeys(COLLECTIONS, lax),
                 **dict.fromkeys(("set", "lifecycle"), alone),
             }
+        replicated = partial(Promise, source=source, given=not evicts, unless=ASYNCHRONOUS_REPLICATION)
         return {
-            "lifecycle": Promise("Updates and deletions survive a failover", source, given=False),
-            "register": Promise("Single keys are linearizable", source, given=False),
-            "set": Promise("An acknowledged write survives a failover", source, given=False),
-            "counter": Promise(
-                "An acknowledged increment survives a failover", source, "linearizable", given=False
+            "lifecycle": replicated("Updates and deletions persist"),
+            "register": replicated("Single keys are linearizable"),
+            "set": replicated("An acknowledged write persists"),
+            "counter": replicated("An acknowledged increment persists", model="linearizable"),
+            "ids": replicated(
+                "INCR gives each number to one client", cutoff_seconds=_compute_write_cutoff(options)
             ),
-            "ids": Promise(
-                "INCR gives each number to one client",
-                source,
-                given=False,
-                cutoff_seconds=_compute_write_cutoff(options),
-            ),
-            **dict.fromkeys(
-                COLLECTIONS, Promise("Commands are linearizable", source, "linearizable", given=False)
-            ),
+            **dict.fromkeys(COLLECTIONS, replicated("Commands are linearizable", model="linearizable")),
         }
 
     def find_setup_problem(self, options: Options) -> str | None:

@@ -99,6 +99,8 @@ writeback has long happened, but a run is so short that nearly every power cut w
 """
 
 Role = Literal["participant", "observer"]
+_LOCK_SECONDS = 5.0
+"""The longest time for which the session of a silent client keeps its lock."""
 
 
 class ZooKeeper(System):
@@ -131,7 +133,7 @@ class ZooKeeper(System):
                 cutoff_seconds=_compute_cutoff(options),
             ),
             "ids": Promise("The number of a sequence node is unique to its parent", GUIDE, unless=unless),
-            "lock": Promise(lock, RECIPES, unless=unless),
+            "lock": Promise(lock, RECIPES, unless=unless, lease=_LOCK_SECONDS),
             "lifecycle": Promise("An update persists until it is overwritten", INTERNALS, unless=unless),
             "append": Promise(multi, INTERNALS, unless=unless),
         }

@@ -51,8 +51,6 @@ def test_init_overwrites_nothing(tmp_path, capsys):
     assert [(path.name, path.read_text()) for path in tmp_path.iterdir()] == [("store.toml", "mine")]
 
 
-
-
 def test_doctor_names_what_is_missing_and_the_remedy(tmp_path, monkeypatch):
     monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/socket")
     done = run([*SPLITBRAIN, "doctor", "--json"], tmp_path)

@@ -160,8 +160,6 @@ def test_a_client_that_breaks_during_the_run_is_not_blamed_on_the_system(tmp_pat
     assert [one["code"] for one in problems] == ["ended-by-restart"]
 
 
-
-
 @pytest.mark.nightly
 def test_the_java_example_finds_the_bug(tmp_path):
     require_programs("javac")

@@ -21,7 +21,7 @@ def build_options(*settings, nodes=3, **fields):
 
 
 @pytest.mark.parametrize(
-    ("options", "is_given", "survives_crashes"),
+    ("options", "survives_failovers", "survives_crashes"),
     [
         (build_options(), True, True),
         (build_options("acks=-1", "min.insync.replicas=3"), True, True),
@@ -32,12 +32,14 @@ def build_options(*settings, nodes=3, **fields):
         (build_options(nodes=1), True, False),
     ],
 )
-def test_the_promises_follow_the_settings(options, is_given, survives_crashes):
+def test_the_promises_follow_the_settings(options, survives_failovers, survives_crashes):
     promises = Kafka().promises(options)
     assert ("kafka-txn" in promises) == (options.extra.get("acks") != "1")
     for promise in promises.values():
-        assert promise.given == is_given
-        assert all(one.after != "crash" for one in promise.unless) == survives_crashes
+        faults = {one.after for one in promise.unless}
+        assert promise.given
+        assert ("failover" not in faults) == survives_failovers
+        assert ("crash" not in faults) == (survives_crashes and survives_failovers)
 
 
 @pytest.mark.parametrize(

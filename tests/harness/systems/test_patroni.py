@@ -19,8 +19,8 @@ OPTIONS = Options(("n1", "n2", "n3"), servers=3)
 
 def test_a_failover_keeps_all_that_was_acknowledged_only_in_synchronous_mode() -> None:
     synchronous = replace(OPTIONS, extra={"synchronous_mode": "true"})
-    assert not Patroni().promises(OPTIONS)["set"].given
-    assert Patroni().promises(synchronous)["set"].given
+    assert "failover" in [one.after for one in Patroni().promises(OPTIONS)["set"].unless]
+    assert Patroni().promises(synchronous)["set"].unless == ()
 
 
 @pytest.mark.parametrize(
@@ -70,7 +70,7 @@ def test_parameters_that_weaken_durability_weaken_the_promise(section):
         settings = {"synchronous_mode": "true", f"postgresql.{section}.{parameter}": "off"}
         return Patroni().promises(options_of(3, **settings))["set"]
 
-    assert not promise("synchronous_commit").given
+    assert "failover" in [one.after for one in promise("synchronous_commit").unless]
     assert [one.after for one in promise("fsync").unless] == ["power cut"]
 
 
