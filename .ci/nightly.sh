@@ -27,7 +27,7 @@ stage_kafka() {
         printf '</dependencies></project>'
     } >"$work/pom.xml"
     mvn -B -q -f "$work/pom.xml" dependency:copy-dependencies -DoutputDirectory="$jars"
-    boxed env SPLITBRAIN_NIGHTLY=1 KAFKA_HOME="$jars" "${pytest[@]}" tests/end_to_end/test_kafka.py
+    keep_going boxed env SPLITBRAIN_NIGHTLY=1 KAFKA_HOME="$jars" "${pytest[@]}" tests/end_to_end/test_kafka.py
     boxed env KAFKA_HOME="$jars" .venv/bin/splitbrain survey --store=store/survey-kafka --runs=2 kafka
 }
 

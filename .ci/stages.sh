@@ -64,10 +64,18 @@ record_stage() {
     summary+=("$(printf '%-11s %s %5d s%s' "$1" "$result" "$3" "$note")")
 }
 
+# Runs a command whose failure fails the stage, but does not end it.
+keep_going() {
+    attempt "$@"
+    if [ "$status" != 0 ]; then touch "$work/has-failed"; fi
+}
+
 run_stage() {
     local began=$SECONDS
     step "Stage $1"
+    rm -f "$work/has-failed"
     attempt "stage_$1"
+    if [ -e "$work/has-failed" ]; then status=1; fi
     record_stage "$1" "$status" $((SECONDS - began))
 }
 

@@ -20,6 +20,7 @@ declare -A budgets=([slow]=-1)
 source "$1/.ci/stages.sh"
 background() { false; echo "not reached"; }
 stage_broken() { start background; false; echo "not reached"; }
+stage_patient() { keep_going false; echo "went on"; }
 stage_slow() { true; }
 stage_waiting() { await background; }
 for stage in "${@:2}"; do run_stage "$stage"; done
@@ -37,6 +38,11 @@ def test_a_failed_stage_stops_no_other_and_fails_the_run(tmp_path):
     results = re.findall(r"^(\w+) +(passed|FAILED) +\d+ s", done.stdout, re.M)
     assert results == [("broken", "FAILED"), ("slow", "passed"), ("waiting", "FAILED")]
     assert done.returncode == 1 and "not reached" not in done.stdout
+
+
+def test_a_stage_may_go_on_after_a_failed_command_and_still_fails(tmp_path):
+    done = run_stages(tmp_path, "patient", "slow")
+    assert "went on" in done.stdout and done.stdout.endswith("Failed: patient\n")
 
 
 def test_a_stage_over_its_budget_is_reported_and_passes(tmp_path):

@@ -107,9 +107,13 @@ def is_earlier_work_done(history: History, due_ns: int, permitted: Sequence[Wind
         if earliest is None:  # the check has not succeeded yet
             return False
         latest = last.latest[key]
-        if latest.query.expect == "growth" and not _has_grown(run, earliest, latest, due_ns):
-            return False
-        if latest.query.expect != "growth" and _list_undone_ids(run, latest, due_ns, permitted):
+        if latest.query.expect == "growth":
+            is_done = _has_grown(run, earliest, latest, due_ns)
+        elif latest.result.is_at_limit:  # one page cannot show all the work, but it can show progress
+            is_done = bool(_collect_ids(latest) - _collect_ids(earliest))
+        else:
+            is_done = not _list_undone_ids(run, latest, due_ns, permitted)
+        if not is_done:
             return False
     return True
 
@@ -122,11 +126,15 @@ def _has_grown(run: Run, first: Poll, last: Poll, since_ns: int) -> bool:
 
 def _list_undone_ids(run: Run, poll: Poll, due_ns: int, permitted: Sequence[Window]) -> list[int]:
     """Return the IDs from before `due_ns` that a listing lacks, and that the final checks would require."""
-    sent, listed = run.select(poll.query), set[int]().union(*poll.result.ids)
+    sent, listed = run.select(poll.query), _collect_ids(poll)
     undone = []
     for key in run.list_living_ids(poll.query):
         one = sent[key]
         is_due = key not in listed and one.end.time <= due_ns
         if is_due and not any(window.may_take(one.invoke, one.end) for window in permitted):
             undone.append(key)
-    return [] if poll.result.is_at_limit else undone
+    return undone
+
+
+def _collect_ids(poll: Poll) -> set[int]:
+    return set[int]().union(*poll.result.ids)

@@ -163,6 +163,11 @@ class InvariantWorkload(Workload):
         checks = _build_round(test, "early")
         return [one for one in checks if one.value["expect"] in ("exactly once", "at least once", "growth")]
 
+    def get_work_seconds(self, test: Test) -> float:
+        """Return how long the final checks would wait for work that is missing."""
+        invariant = _get_invariant(test)
+        return invariant.within_seconds + (0.0 if invariant.is_within_given else OVERTIME_SECONDS)
+
     def is_earlier_work_done(self, test: Test, history: History, due_ns: int) -> bool:
         windows = list_windows(history, build_terms(test.promise, test.system, test.options))
         return is_earlier_work_done(history, due_ns, windows)

@@ -153,6 +153,7 @@ class _TakenLocks:
     def __init__(self) -> None:
         self._shared = {f"l{number}" for number in range(KEYS)}
         self._first_refusal_ns: dict[str, int] = {}
+        self._served: set[str] = set()
         self.taken: dict[str, Op] = {}
         """The latest refusal of each."""
 
@@ -161,6 +162,7 @@ class _TakenLocks:
         if key not in self._shared or completion.f not in ("acquire", "use"):
             return
         if completion.type == "ok":
+            self._served.add(key)
             self._first_refusal_ns.pop(key, None)
             self.taken.pop(key, None)
         elif (completion.f, completion.type) == ("acquire", "fail"):
@@ -169,7 +171,8 @@ class _TakenLocks:
                 self.taken[key] = completion
 
     def is_complete(self) -> bool:
-        return not self.taken
+        """Return whether no lock is taken, and each one that was refused has also been granted."""
+        return not self.taken and self._served.issuperset(self._first_refusal_ns)
 
 
 class _LocksAreFreed(Requirement):

@@ -24,6 +24,7 @@ import os
 import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
 from typing import IO, Literal
 
@@ -43,7 +44,6 @@ from splitbrain.harness.history import (
     files,
     json_text,
     native,
-    words,
 )
 from splitbrain.harness.history.absent_results import describe_absent_results, has_results_of
 from splitbrain.harness.history.json_array import write_json
@@ -319,9 +319,22 @@ def _copy_written_values_to_invocations(history: History) -> History:
     if not silent.any():
         return history
     ops = list(history.ops)
+
+    @cache
+    def list_seen() -> set[str]:
+        """Return the results of the successful operations, and the items of those that are lists."""
+        results = [op.value for op in ops if op.type == "ok"]
+        items = (item for result in results if isinstance(result, list) for item in result)
+        return {*map(repr, results), *map(repr, items)}
+
     for invoke, complete in zip(begun[silent].tolist(), ended[silent].tolist(), strict=True):
-        is_error = ops[complete].type == "info" and words.is_failure(ops[complete].value)
-        if not (isinstance(ops[complete].value, bool) or is_error):
+        value = ops[complete].value
+        # A timeout may have the text of its error in place of a value, but no read returns that text.
+        may_be_error = ops[complete].type == "info" and not isinstance(value, int | float)
+        is_cas = ops[complete].f == "cas" and isinstance(value, list) and len(value) == 2
+        if not isinstance(value, bool) and (
+            not may_be_error or repr(value[1] if is_cas else value) in list_seen()
+        ):
             ops[invoke] = msgspec.structs.replace(ops[invoke], value=ops[complete].value)
     return History(
         ops,

@@ -314,7 +314,7 @@ class PhaseRunner:
         if script is not None and script.healed_ns and not problems.is_fatal():
             await self.driver.idle_until(script.recovered_ns)
         has_final_reads = test.has_load and (script is None or script.final)
-        if has_final_reads and not problems.is_fatal() and not self._is_down_by_right():
+        if has_final_reads and not problems.is_fatal() and not self._is_failed_recovery_waived():
             recover = self._recover_from_relapse if self._may_watch() else None
             await final_phase.run_final_phase(
                 test, self.cluster, self.driver, has_recovered=self._has_recovered, recover=recover
@@ -342,7 +342,7 @@ class PhaseRunner:
         if test.options.assertions:
             await self.driver.run_generator(gen.nemesis(Operation(COLLECT_ASSERTIONS)))
 
-    def _is_down_by_right(self) -> bool:
+    def _is_failed_recovery_waived(self) -> bool:
         """Return whether the system has failed to recover from a fault after which it promises nothing."""
         test = self.test
         if not self.problems.has_kind("recovery") or test.promise is None:

@@ -79,7 +79,8 @@ class _Closing:
     unjudged: dict[str, list[Op]] = field(default_factory=dict)
     """The other events, by the reason."""
     mixed_keys: set[Any] = field(default_factory=set)
-    """The keys with a request that their model lacks, and that may have changed them."""
+    """The keys with a request whose effect their model does not know."""
+    unread_keys: set[Any] = field(default_factory=set)
 
     def leave_out(self, events: Iterable[Op], why: str) -> None:
         self.unjudged.setdefault(why, []).extend(events)
@@ -242,7 +243,7 @@ class RequestChecks:
                     f"subclass of `splitbrain.Model` that has {op.f!r}"
                 )
         judged = [op for op in events if op.process == NEMESIS or op.f in functions]
-        notes = _name("requests without a model", (op.f for op in others))
+        notes = _describe_omission("requests without a model", (op.f for op in others))
         return self._judge_keys(checker, judged), notes
 
     def _judge_keys(self, checker: Checker, events: Sequence[Op]) -> Verdict:
@@ -253,7 +254,7 @@ class RequestChecks:
         if "cas" in map(_canonicalize, self.recorded_functions):
             lenient = promised.drop_mismatches_of_rewritten_values(events)
             if lenient != [*events] and _judge(checker, lenient).valid != "invalid":
-                return _doubt(
+                return _make_undecided(
                     verdict,
                     "a `cas` has failed for a value that was written more than once. If it compares a "
                     "version, raise Refused in its block instead of setting the result to False.",
@@ -279,7 +280,7 @@ class RequestChecks:
         return closing
 
     def _has_own_model(self, events: Sequence[Op]) -> bool:
-        """Return whether the user has chosen the model of a key. A plain register keeps its promise."""
+        """Return whether the user has chosen a key's model. `read`, `write` and `cas` keep their promise."""
         others = {op.f for op in events} - _REGISTER
         return bool(others) and not self._own_functions.isdisjoint([None, *others])
 
@@ -293,15 +294,19 @@ class RequestChecks:
             closing.leave_out(unknown, "no built-in model has them")
             closing.mixed_keys.add(events[0].key)
         promise = promised.find_promise(model, known, promises)
-        if promise is None and self.recorded_functions:  # the test has recorded its calls for this check
-            promise = promised.DEFAULT_PROMISE
+        if promised.has_doubtful_write(events):
+            closing.mixed_keys.add(events[0].key)
+        if promise is None and self.recorded_functions and model in promised.UNAMBIGUOUS_MODELS:
+            promise = promised.DEFAULT_PROMISE  # the test has recorded its calls for this check
         if model == "counter":
             known = promised.read_missing_counter_as_zero(known)
         initial = promised.find_initial_value(model, known)
         if promise is None or (checker := promised.build_checker(model, promise, initial)) is None:
             unordered = [op for op in events if promised.translate(op.f, functions) in functions]
             closing.leave_out(unordered, "the system promises no order for them")
-        elif _can_fail(known) and not _is_constant(known):
+        elif not _can_show_violation(known):
+            closing.unread_keys.update(op.key for op in self._list_unchecked(events))
+        elif not _is_constant(known):
             alike = model, str(promise), repr(initial)
             closing.groups.setdefault(alike, _Group(promise, checker)).events.extend(known)
 
@@ -326,10 +331,11 @@ class RequestChecks:
         if verdict.valid == "invalid" and any(op.key in mixed_keys for op in events):
             certain = self._judge_keys(checker, [op for op in events if op.key not in mixed_keys])
             why = (
-                "that key also has a request that its model lacks. If that changes nothing, name it in "
+                "that key also has a request that its model lacks, or a write that returned False. Raise "
+                "Refused in the block of a write that had no effect, and name a call that changes nothing in "
                 "cluster.ignore_calls(). Otherwise call cluster.ignore_keys(), or pass check() a model."
             )
-            verdict = certain if certain.valid == "invalid" else _doubt(verdict, why)
+            verdict = certain if certain.valid == "invalid" else _make_undecided(verdict, why)
         has_decided = verdict.valid == "invalid" or (verdict.hoped and self.decisive_promise is None)
         if has_decided:
             self.decisive_promise = promise
@@ -346,7 +352,9 @@ class RequestChecks:
                     "cluster.ignore_calls() or cluster.ignore_keys()."
                 )
         requests = [op for op in self._list_unignored_events() if op.process != NEMESIS]
-        if requests and not any(map(_is_answer, requests)):
+        # An HTTP request inside a `record` block has a response although the recorded call fails.
+        calls = [op for op in requests if op.key is not None or op.f in self.recorded_functions]
+        if requests and not any(map(_is_answer, calls or requests)):
             return (
                 "No request of the test has succeeded, so the system was not tested. Write a value first, "
                 "or name the requests that are meant to fail in cluster.ignore_calls()."
@@ -365,10 +373,11 @@ class RequestChecks:
 
     def _describe_left_out(self, closing: _Closing) -> list[str]:
         """Return the sentences that name the requests which only the test's assertions have judged."""
-        notes = _name("keys", self.ignored_keys, "the test ignores them")
-        notes += _name("calls", self.ignored_functions, "the test ignores them")
+        notes = _describe_omission("keys", self.ignored_keys, "the test ignores them")
+        notes += _describe_omission("calls", self.ignored_functions, "the test ignores them")
+        notes += _describe_omission("keys", closing.unread_keys, "no read of them succeeded")
         for why, events in closing.unjudged.items():
-            notes += _name("requests", (op.f for op in self._list_unchecked(events)), why)
+            notes += _describe_omission("requests", (op.f for op in self._list_unchecked(events)), why)
         return notes
 
 
@@ -376,7 +385,7 @@ def _canonicalize(f: str) -> str:
     return promised.translate(f, _REGISTER)
 
 
-def _can_fail(events: Sequence[Op]) -> bool:
+def _can_show_violation(events: Sequence[Op]) -> bool:
     return any(op.type == "ok" for op in events) and not _has_only_written(events)
 
 
@@ -401,7 +410,7 @@ def _is_blind_addition(event: Op) -> bool:
     return event.f == "add" and not isinstance(event.value, bool)
 
 
-def _doubt(violation: Verdict, why: str) -> Verdict:
+def _make_undecided(violation: Verdict, why: str) -> Verdict:
     summary = f"Not decided: {why} The check found: {violation.summary}"
     return Verdict(checker=violation.checker, valid="unknown", summary=summary)
 
@@ -422,7 +431,7 @@ def _judge(checker: Checker, events: Sequence[Op]) -> Verdict:
     return verdict
 
 
-def _name(what: str, names: Iterable[Any], why: str = "") -> list[str]:
+def _describe_omission(what: str, names: Iterable[Any], why: str = "") -> list[str]:
     """Return the sentence that names what a check has left out, if there is anything."""
     if not (shown := _format_names(names)):
         return []

@@ -540,7 +540,11 @@ class ScriptedCluster:
 
         They stay in the history and the report. The checks assume that they change no key.
         """
-        self._session.checks.ignore(functions=map(get_function_name, functions))
+        __tracebackhide__ = True
+        for name in functions:
+            if (f := get_function_name(name)) != name:
+                raise ValueError(f"the history has {name} as a {f}: name that, or call ignore_keys()")
+        self._session.checks.ignore(functions=functions)
 
     def _choose_port(self, port: int | None, method: str) -> int:
         __tracebackhide__ = True

@@ -39,6 +39,9 @@ WORKLOADS_BY_MODEL = {
 }
 """The models that a key can have, and the workloads whose promises concern such a key."""
 
+UNAMBIGUOUS_MODELS = (REGISTER, "counter", "set", "queue")
+"""The models that need no promise of the system. `push` and `pop`, for example, may be a queue's too."""
+
 DEFAULT_PROMISE = Promise(
     "Recorded calls are linearizable, unless the system promises less", model="linearizable"
 )
@@ -55,9 +58,12 @@ def choose_model(events: Sequence[Op]) -> str:
     used = {op.f for op in events}
     values = [op.value for op in events if op.type in ("invoke", "ok")]
     has_only_numbers = all(value is None or is_number(value) for value in values)
+    removes_elements = any(op.f == "remove" and op.type == "invoke" and op.value is not None for op in events)
 
     def count_known(model: str) -> int:
         if model == "counter" and not has_only_numbers:  # a set has `add` and `read` too
+            return 0
+        if model == REGISTER and removes_elements:
             return 0
         return sum(translate(f, _FUNCTIONS[model]) in _FUNCTIONS[model] for f in used)
 
@@ -81,10 +87,18 @@ def rename_functions(events: Iterable[Op], functions: Collection[str]) -> list[O
             continue
         if op.type == "invoke":
             arguments[op.process] = op.value
-        # A library's `set` may return anything, but the completion of a write has the written value.
-        value = arguments[op.process] if f == "write" else op.value
+        if (f, op.type) == ("cas", "ok") and not op.value:
+            op = structs.replace(op, type="fail", code=ErrorCode.MISMATCH)
+        # A library's `set` may return anything, but the completion of an update repeats its argument.
+        value = op.value if f == "read" else arguments[op.process]
         renamed.append(structs.replace(op, f=f, value=value))
     return renamed
+
+
+def has_doubtful_write(events: Iterable[Op]) -> bool:
+    """Return whether a write has returned False, which may mean "refused" or "there was no value before"."""
+    results = (op for op in events if op.type == "ok" and op.value is False)
+    return any(op.f != "write" and find_synonym(op.f) == "write" for op in results)
 
 
 def find_promise(model: str, events: Sequence[Op], promises: Mapping[str, Promise]) -> Promise | None:

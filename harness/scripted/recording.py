@@ -19,7 +19,7 @@ from splitbrain.harness.test import Environment
 Refusals = type[BaseException] | tuple[type[BaseException], ...]
 
 _NO_RESULT: Any = object()
-_WITH_RESULT = ("read", "cas")
+_WITH_RESULT = ("read", "cas", "dequeue", "pop", "peek", "contains", "delete-min")
 
 
 class RecordedCall:
@@ -37,7 +37,7 @@ class RecordedCall:
     )
 
     result: Any
-    """What the call has returned. A `read` and a `cas` must set it."""
+    """What the call has returned. A query such as `read` or `dequeue` must set it, and so must a `cas`."""
 
     def __init__(
         self,
@@ -110,4 +110,10 @@ def decode_bytes(value: Any) -> Any:
     """Return a value with texts in place of bytes. A library may take one, and return the other."""
     if isinstance(value, bytes | bytearray | memoryview):
         return bytes(value).decode(errors="backslashreplace")
+    if isinstance(value, set | frozenset):
+        return sorted(map(decode_bytes, value), key=repr)
+    if isinstance(value, dict):
+        return {
+            decode_bytes(key) if type(key) is bytes else key: decode_bytes(one) for key, one in value.items()
+        }
     return [*map(decode_bytes, value)] if isinstance(value, list | tuple) else value

@@ -17,7 +17,6 @@ from splitbrain.checkers.script import RequestOperation
 from splitbrain.harness.errors import Disconnected, ErrorCode, Indeterminate, Refused, get_code_and_status
 from splitbrain.harness.faults.operations import SCRIPT_CALL
 from splitbrain.harness.history import VersionedValue
-from splitbrain.harness.history.table import find_synonym
 from splitbrain.harness.scripted.nemesis import ClusterAction, PendingOperation
 from splitbrain.harness.scripted.session import Session
 from splitbrain.harness.systems.support.http import HttpResponse
@@ -162,12 +161,9 @@ class Request:
         event, operation = {**self.describe(), "type": "ok", "result": shown[:_SHOWN_MAX]}, self.operation
         if operation is None:
             return event
-        f = find_synonym(operation.f) or operation.f
-        if f == "cas" and not result:
+        if operation.f == "cas" and not result:
             return {**event, "type": "fail", "code": ErrorCode.MISMATCH}
-        # A set's `add` has a result, and so may the `put` or `remove` of a user's model.
-        may_have_result = operation.f == "add" or (f == "write" and operation.f != "write")
-        if f in _WITHOUT_RESULT and (result is None or not may_have_result):
+        if operation.f in _WITHOUT_RESULT and (result is None or operation.f != "add"):  # a set's has one
             return event
         if isinstance(result, HttpResponse):
             value = result.status

@@ -132,7 +132,7 @@ def test_without_durable_reads_only_an_unacknowledged_write_may_vanish(outcome: 
 
 @pytest.mark.parametrize(
     ("recovers", "kind", "outcome"),
-    [(False, "power", "valid"), (False, "kill", "no liveness"), (True, "power", "no liveness")],
+    [(False, "power", "allowed"), (False, "kill", "no liveness"), (True, "power", "no liveness")],
 )
 def test_an_outage_counts_unless_the_fault_ends_the_promise_to_recover(
     recovers: bool, kind: str, outcome: str
@@ -170,7 +170,7 @@ def test_an_unacknowledged_write_does_not_excuse_a_read_before_it_began():
     )
 
 
-@pytest.mark.parametrize(("at", "outcome"), [(0.0, "crashed"), (1000.0, "valid")])
+@pytest.mark.parametrize(("at", "outcome"), [(0.0, "crashed"), (1000.0, "allowed")])
 def test_a_fault_that_ends_the_promise_of_recovery_excuses_only_later_crashes(at, outcome):
     checker = restrict_checker_to_promise(
         SetFull(), Promise("x", unless=(Exemption("power cut", recovers=False),)), NODES

@@ -106,3 +106,20 @@ def test_a_wrong_lease_is_one_error(tmp_path, line, error):
         read_promises(tmp_path, line)
     with pytest.raises(ValueError, match="a number of seconds"):
         Promise("One holder", lease="30s")
+
+
+@pytest.mark.parametrize(
+    ("calls", "is_complete", "taken"),
+    [
+        ([(0, "fail")], False, []),
+        ([(0, "fail"), (7, "fail")], False, ["l0"]),
+        ([(0, "fail"), (29, "fail"), (30, "ok"), (31, "fail")], True, []),
+        ([(0, "ok"), (1, "fail"), (8, "fail")], False, ["l0"]),
+    ],
+    ids=["not yet granted", "taken", "freed by a long lease", "abandoned after the heal"],
+)
+def test_without_a_lease_the_recovery_waits_while_a_lock_stays_taken(calls, is_complete, taken):
+    locks = lock._TakenLocks()
+    for second, outcome in calls:
+        locks.record(Op(0, second * 10**9, outcome, 0, "acquire", "l0"))
+    assert (locks.is_complete(), [*locks.taken]) == (is_complete, taken)

@@ -82,3 +82,14 @@ def test_a_last_line_may_end_inside_a_character(tmp_path, capsys, encoding):
     (tmp_path / "cut.jsonl").write_bytes(text.encode(encoding)[:-1])
     assert cli.main(["check", str(tmp_path / "cut.jsonl")]) == VALID
     assert "cut short" in "".join(capsys.readouterr())
+
+
+def test_the_text_in_a_timeout_is_its_value_only_if_a_read_returns_it(tmp_path):
+    text = (
+        (INPUTS / "value-in-timeout.edn")
+        .read_text()
+        .replace(":value 2, :error", ':value "broken pipe", :error')
+    )
+    for result in '"broken pipe"', "nil":  # without a value, the write is a deletion
+        (tmp_path / "history.edn").write_text(text.replace(":read, :value 2", f":read, :value {result}"))
+        assert cli.main(["check", str(tmp_path / "history.edn")]) == VALID

@@ -197,6 +197,7 @@ def test_a_register_may_have_the_names_of_a_library(start, put, get, checks, val
         ("counter", ("add", 5), "get", 5, 10),
         ("set", ("write", 5), "read", 5, None),
         ("set", ("add", 5), "read", [5], []),
+        ("set", ("add", "a"), "read", {b"a"}, set()),
         ("queue", ("enqueue", 5), "dequeue", 5, None),
         ("queue", ("enqueue", 5), "dequeue", 5, 6),
         ("stack", ("push", 5), "pop", 5, None),
@@ -264,6 +265,41 @@ def test_a_history_without_any_success_is_unknown(start, succeeds_once):
             cluster.client("n1").write("x", 1)
         with cluster.kill("n1"), pytest.raises(Refused):
             cluster.client("n1").read("x")
+
+
+def test_the_response_inside_a_failed_call_is_no_success(start):
+    with pytest.raises(AssertionError, match="No request of the test has succeeded"), start() as cluster:  # noqa: SIM117
+        with suppress(KeyError), cluster.record("n1", "write", "x", 1):
+            raise KeyError(cluster.request("n1", "PUT", "/v1/wrong-path", 1).status)
+
+
+def test_deletions_cannot_be_ignored_without_the_other_writes(start):
+    with start() as cluster, pytest.raises(ValueError, match="has delete as a write"):
+        cluster.ignore_calls("delete")
+
+
+@pytest.mark.parametrize(
+    "calls",
+    [
+        [("set", 1, True), ("set", 2, False), ("get", None, 1)],
+        [("push", 1, None), ("push", 2, None), ("pop", None, 1)],
+        [("append", "a", None), ("get", None, "a")],
+    ],
+    ids=["a refused write", "a queue with a stack's names", "a text"],
+)
+def test_calls_that_may_mean_something_else_blame_no_system(start, tmp_path, calls):
+    with pytest.raises(AssertionError, match=r"check\(\)"), start() as cluster:
+        for f, value, result in calls:
+            call(cluster, f, "x", *filter(None, [value]), result=result)
+    assert read_results(tmp_path / "latest").outcome == "unknown"
+
+
+@pytest.mark.parametrize(("left", "is_red"), [(["b"], False), (["a", "b"], True)])
+def test_the_removal_of_an_element_is_no_deletion_of_its_key(start, left, is_red):
+    with fail_if(is_red, "invalid"), start() as cluster:
+        read(cluster, "s", ["a", "b"])
+        call(cluster, "remove", "s", "a")
+        read(cluster, "s", left)
 
 
 def test_a_test_that_records_nothing_passes_on_its_assertions(start, tmp_path):

@@ -81,9 +81,9 @@ def test_a_weaker_model_allows_the_stale_read_and_a_caught_failure_stays_in_the_
 
 def test_a_background_load_does_not_speak_for_the_tests_requests(start, tmp_path):
     with pytest.warns(UserWarning) as caught, start(workload="register", rate=20) as cluster:
-        cluster.request("n1", "PUT", "/v1/kv/x", 1)
+        cluster.client("n1").write("x", 1)
         cluster.sleep(2)
-    assert any("left out the requests (PUT)" in str(one.message) for one in caught)
+    assert any("left out the keys (x)" in str(one.message) for one in caught)
     assert read_results(tmp_path / "latest").outcome == "valid"
 
 
