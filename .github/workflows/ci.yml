@@ -39,7 +39,7 @@ jobs:
       fail-fast: false
       matrix:
         arguments:
-          - lint job quick sweep
+          - lint types job quick sweep
           - --part=1/4 tests alone root restricted
           - --part=2/4 tests alone root restricted
           - --part=3/4 tests alone root restricted
@@ -62,7 +62,7 @@ jobs:
       fail-fast: false
       matrix:
         arguments:
-          - lint job quick sweep package zip
+          - lint types job quick sweep package zip
           - --part=1/6 tests alone root restricted
           - --part=2/6 tests alone root restricted
           - --part=3/6 tests alone root restricted

@@ -352,9 +352,9 @@ class RequestChecks:
                     "cluster.ignore_calls() or cluster.ignore_keys()."
                 )
         requests = [op for op in self._list_unignored_events() if op.process != NEMESIS]
-        # An HTTP request inside a `record` block has a response although the recorded call fails.
+        # Only the test's assertions judge an HTTP request, and its response is no success of a call.
         calls = [op for op in requests if op.key is not None or op.f in self.recorded_functions]
-        if requests and not any(map(_is_answer, calls or requests)):
+        if calls and not any(map(_is_answer, calls)):
             return (
                 "No request of the test has succeeded, so the system was not tested. Write a value first, "
                 "or name the requests that are meant to fail in cluster.ignore_calls()."

@@ -88,9 +88,9 @@ def test_the_short_examples_pass_in_the_simulator(tmp_path):
     owners = [one for one in members if callable(one) or isinstance(one, property)]
     examples = [*filter(None, map(extract_example, owners))]
     examples = [one for one in examples if "cluster.address" not in one]  # test_addresses.py runs that one
-    assert len(examples) == 6
+    assert len(examples) == 7
     output = run_example(tmp_path, "\n\n".join([SHARED, *examples]), "--world=sim", "--seed=1")
-    assert "8 passed" in output, output
+    assert "9 passed" in output, output
     assert "Only pytest knows" in read_results(tmp_path / "store/test_it/latest").summary
 
 

@@ -48,7 +48,20 @@ def test_windows_1252_is_read_with_a_warning_or_refused_but_never_garbled(text):
 
 
 @pytest.mark.parametrize(
-    "text", ["é", "Müller", "Größe ändern", "«\xa0café\xa0»", "naïve – test…", "£5", "æøå"]
+    "text",
+    [
+        "é",
+        "Müller",
+        "Büro",
+        "São Paulo",
+        "ação",
+        "it’s",
+        "Größe ändern",
+        "«\xa0café\xa0»",
+        "naïve – test…",
+        "£5",
+        "æøå",
+    ],
 )
 def test_western_text_in_windows_1252_is_read(text):
     line = f'name = "{text}"\n'

@@ -19,8 +19,7 @@ import pytest
 from splitbrain.harness.kernels.timing import COMPILATION
 
 LIST = Path(__file__).parents[1] / "durations.tsv"
-SLOW_SECONDS = 1.0
-"""Four workers share two cores, so such a test takes about half as long alone."""
+SLOW_SECONDS = 0.5
 
 
 def get_test_id(item):
@@ -101,7 +100,7 @@ def update_list(paths):
     kept = {test_id: seconds for test_id, seconds in read_slow_tests().items() if _exists(test_id)}
     seconds = kept | read_measurements(paths)
     slow = sorted(test_id for test_id in seconds if seconds[test_id] >= SLOW_SECONDS)
-    LIST.write_text("".join(f"{seconds[test_id]:.0f}\t{test_id}\n" for test_id in slow))
+    LIST.write_text("".join(f"{seconds[test_id]:.1f}\t{test_id}\n" for test_id in slow))
 
 
 def _exists(test_id):

@@ -61,7 +61,7 @@ def test_two_threads_find_a_race_and_share_a_client(tmp_path, booking, statuses)
             assert cluster.check().valid == "valid"
         with ThreadPoolExecutor() as pool:
             responses = list(pool.map(lambda _: cluster.request("n1", "POST", "/seat"), range(2)))
-    assert "requests without a model (POST)" in read_results(tmp_path / "store/latest").summary
+    assert "left out the requests (POST)" in read_results(tmp_path / "store/latest").summary
     assert sorted(one.status for one in responses) == statuses
 
 
