@@ -315,7 +315,6 @@ class RunOptions:
     peak_rate: float | None = _declare(
         "operations per second, if above --rate, for six seconds after the run's start and each start and "
         "end of a fault (default: --rate)",
-        commands=("test", "plan"),
         parse=parse_positive_number,
         metavar="HZ",
         group="workload",

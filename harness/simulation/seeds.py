@@ -68,6 +68,7 @@ class SweepPlan(BaseSpec, frozen=True, kw_only=True):
     """Operations per second. With None, each seed draws one of `RATES`."""
     rate_max: float | None = None
     """The limit of that draw."""
+    peak_rate: float | None = None
     time_limit: float | None = None
     """The length of the main phase in seconds. With None, the workload's default applies."""
     interval: float | None = None

@@ -26,8 +26,8 @@ from splitbrain.harness.test import Test
 from splitbrain.harness.workers.pool import Job
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
-_OWN_SYSTEMS = ("proconsul", "memory")
-"""The systems whose deadlines follow from their own timers."""
+_SYSTEMS_WITH_KNOWN_DEADLINES = ("proconsul", "memory", "maelstrom")
+"""Their deadlines follow from their own timers, or from the user's setting `convergence`."""
 
 
 class RunJob(Job[Path]):
@@ -79,7 +79,7 @@ class RunJob(Job[Path]):
 
 def _has_guessed_deadline(record: TestRecord) -> bool:
     """Return whether a built-in adapter has estimated the time that another project's system may take."""
-    return record.system in registry.SYSTEMS and record.system not in _OWN_SYSTEMS
+    return record.system in registry.SYSTEMS and record.system not in _SYSTEMS_WITH_KNOWN_DEADLINES
 
 
 def preload_modules(job: RunJob) -> None:

@@ -32,7 +32,7 @@ from splitbrain.harness.worlds.capabilities import DISK_JOURNAL
 from splitbrain.nemesis import NemesisError
 from tests.support.commands import ROOT, get_only_run, require_programs, run_test
 from tests.support.hunt_trials import draw_trial
-from tests.support.privileges import require_real_processes
+from tests.support.privileges import describe_missing_root, is_root, require_real_processes
 from tests.workloads.controls.rows import ROWS, Row
 from tests.workloads.controls.system import Broken, VirtualTime
 
@@ -90,7 +90,7 @@ def require_fault(kind, words):
     try:
         build_run(words, kind)
     except NemesisError as error:
-        pytest.skip(str(error))
+        pytest.skip(str(error) if is_root() else describe_missing_root(str(error)))
 
 
 def store_and_read(original, directory):

@@ -120,7 +120,7 @@ def test_galera_may_stay_down_but_loses_only_what_it_has_not_flushed(flush, kind
     adds = [("add", None, one, "ok", one) for one in range(20)]
     crash = [(f"{verb}-{kind}", None, None, "info", {"nodes": [*NODES]}) for verb in ("start", "stop")]
     outage = ProblemRecord(kind="recovery", message="db does not serve")
-    for kept, expected in ((18, outcome), (20, "valid")):
+    for kept, expected in ((18, outcome), (20, "allowed")):
         history = build_history([*adds, *crash, ("read", None, None, "ok", [*range(kept)])])
         verdict = apply_terms(SetFull(), terms).check(history)
         assert judge_run(history, [verdict], [outage]).outcome == expected

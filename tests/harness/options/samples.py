@@ -15,6 +15,7 @@ SAMPLES = {
     "wan-latency": {"wan-latency": 12.5, "datacenters": 2},
     "concurrency": {"concurrency": 3},
     "rate": {"rate": 12.3456789},
+    "peak-rate": {"peak-rate": 987.654321},
     "time-limit": {"time-limit": 123.4567891},
     "reads": {"reads": "stale"},
     "agent": {"agent": "python 'my agent.py'"},

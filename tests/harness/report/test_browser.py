@@ -101,7 +101,7 @@ def settled(chromium: Any) -> None:
 
 @pytest.mark.alone
 def test_a_hundred_thousand_operations_open_in_a_second(
-    chromium: Any, large: Path, record_property: Callable[[str, object], None]
+    chromium: Any, large: Path, record_testsuite_property: Callable[[str, object], None]
 ) -> None:
     opened, drawn = [], []
     for _ in range(5):  # the first that is quick enough counts: in the others somebody else had the cores
@@ -121,7 +121,7 @@ def test_a_hundred_thousand_operations_open_in_a_second(
         "page_bytes": large.stat().st_size,
     }
     for name, value in figures.items():
-        record_property(name, value)
+        record_testsuite_property(name, value)
         print(f"{name}: {value:,.3f}" if isinstance(value, float) else f"{name}: {value:,}")
     assert figures["opened_seconds"] < OPENED_SECONDS_MAX
     assert figures["opened_seconds"] < figures["drawn_seconds"], "the verdict must not wait for the charts"

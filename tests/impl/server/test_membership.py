@@ -180,6 +180,8 @@ async def test_two_clusters_that_meet_stay_two_and_say_so_once(
         for node in (one, other):
             await eventually(lambda node=node: node.leads, "it leads")
             await node.put("whose", node.name.encode())
+            # The leader proposes the id beside that write. Without it, a question names no cluster.
+            await eventually(lambda node=node: node.agent._router.get_identity().cluster, "it has an id")
         await one.agent.join([other.host])
         await eventually(lambda: len(asked) == 2 and min(asked.values()) > 3, "both leaders ask again")
         assert caplog.text.count("not added: it belongs to another cluster") == 2
