@@ -24,9 +24,12 @@ def parse_part(text):
 
 
 @cache
-def _assign_slow_files(count):
+def _assign_slow_files(count, is_gate):
     """Give each file with slow tests to the part that is the shortest so far, the longest file first."""
-    seconds = durations.sum_by_file(durations.read_slow_tests())
+    slow = durations.read_slow_tests()
+    if is_gate:  # these run beside every part, so they lengthen none
+        slow = {test_id: slow[test_id] for test_id in slow if not is_in_gate_list(test_id)}
+    seconds = durations.sum_by_file(slow)
     lengths = dict.fromkeys(range(1, count + 1), 0.0)
     assigned = {}
     for file in sorted(seconds, key=lambda name: (-seconds[name], name)):
@@ -35,9 +38,9 @@ def _assign_slow_files(count):
     return assigned
 
 
-def find_part(file, count):
+def find_part(file, count, *, is_gate=False):
     """Return the number of the part, from 1 to `count`, that has the file."""
-    return _assign_slow_files(count).get(file) or zlib.crc32(file.encode()) % count + 1
+    return _assign_slow_files(count, is_gate).get(file) or zlib.crc32(file.encode()) % count + 1
 
 
 @cache
@@ -53,7 +56,8 @@ def is_in_gate_list(test_id):
 
 def is_selected(test_id, part, *, is_gate):
     """Return whether a test is in `part`, which is (K, N) or None, or is one that every gate runs."""
-    is_in_part = part is not None and find_part(durations.get_file(test_id), part[1]) == part[0]
+    file = durations.get_file(test_id)
+    is_in_part = part is not None and find_part(file, part[1], is_gate=is_gate) == part[0]
     if not is_gate:
         return is_in_part or part is None
     return is_in_part or test_id not in durations.read_slow_tests() or is_in_gate_list(test_id)

@@ -32,6 +32,10 @@ QUICK = (
 )
 """The bugs whose runs are also tried on the unchanged agent by day."""
 
+FINDING_SEEDS: dict[str, int] = {}
+"""For the bugs that take long to find, the seed to try first. The other seeds follow, so a stale entry costs
+only time. The JUnit file has each test's current seed."""
+
 FOUND = Path(__file__).parents[2] / "support" / "mutants" / "found"
 
 
@@ -40,11 +44,12 @@ FOUND = Path(__file__).parents[2] / "support" / "mutants" / "found"
     MUTANTS,
     ids=lambda mutant: mutant.name,
 )
-def test_a_known_bug_is_found(mutant: Mutant) -> None:
+def test_a_known_bug_is_found(mutant: Mutant, request: pytest.FixtureRequest) -> None:
     failures = []
-    for seed in range(mutant.seeds):
+    for seed in sorted(range(mutant.seeds), key=lambda seed: seed != FINDING_SEEDS.get(mutant.name)):
         failures.append(run_seed(mutant.plan(), mutant.workload, seed).failure)
         if (failures[-1] or "").startswith(mutant.finds):
+            request.node.user_properties.append(("seed", seed))
             return
     pytest.fail(f"not found in {len(failures)} seeds: {[failure for failure in failures if failure]}")
 
