@@ -346,7 +346,8 @@ def test_a_close_during_an_error_claims_no_assertions(start, tmp_path):
             cluster.client("n1").read("x")
         finally:
             cluster.close()
-    assert read_results(tmp_path / "latest").summary.endswith("was closed during Refused.")
+    summary = read_results(tmp_path / "latest").summary
+    assert summary.startswith("script: The cluster got 2 requests, and was closed during Refused.")
 
 
 def test_a_successful_exit_does_not_hide_a_run_that_has_not_passed(start):
