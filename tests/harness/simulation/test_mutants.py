@@ -32,7 +32,17 @@ QUICK = (
 )
 """The bugs whose runs are also tried on the unchanged agent by day."""
 
-FINDING_SEEDS: dict[str, int] = {}
+FINDING_SEEDS = {
+    "CommitsOldTermsByCounting": 21,
+    "IgnoresLockDelay": 13,
+    "IgnoresPreviousTerm": 4,
+    "KeepsLocksOfDestroyedSession": 4,
+    "KeepsRoutingToDeadServer": 27,
+    "LabelsSnapshotsWithCommit": 7,
+    "ListsDeniedKeys": 3,
+    "RepliesToVotesBeforeSync": 43,
+    "VotesTwice": 8,
+}
 """For the bugs that take long to find, the seed to try first. The other seeds follow, so a stale entry costs
 only time. The JUnit file has each test's current seed."""
 
