@@ -169,7 +169,12 @@ def test_a_simulated_scenario_keeps_its_outcome(arguments, code, expected, proje
         ("0edbbeb3", "stores/programs/invariant-crash-images/20270105T184209/crash.image", 1, "missing IDs"),
         ("0edbbeb3", "stores/hunt/invariant-scenario/20270105T184324/script.json", 1, "missing IDs"),
         ("2e1fb4ce", "stores/programs/invariant-crash-images/20270109T151121/crash.image", 1, "missing IDs"),
-        ("2e1fb4ce", "stores/night/invariant-silent-kill/20270109T151244/scenario.json", 1, "missing IDs"),
+        (
+            "2e1fb4ce",
+            "stores/night/invariant-silent-kill/20270109T151244/scenario.json",
+            1,
+            "invalid: invariant",
+        ),
     ],
 )
 def test_a_failure_of_real_processes_returns(name, code, expected, real_processes, project):
