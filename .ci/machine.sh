@@ -73,7 +73,7 @@ create_user() {
     id "$account" &>/dev/null || useradd --create-home "$account"
     local home name kept=()
     home="$(getent passwd "$account" | cut -d: -f6)"
-    # Root and the user share one cache of compiled kernels, which outlasts the run (harness/kernels/cache.py).
+    # Root and the user share one cache of compiled kernels, which outlasts the run (harness/support/kernels/cache.py).
     cache="$home/.cache/splitbrain"
     mkdir -p "$cache"
     if [ -d ~/.cache/splitbrain/kernels ]; then

@@ -26,7 +26,7 @@ from numpy.typing import NDArray
 from splitbrain.harness.history import NOTHING, History, Op, OpType
 from splitbrain.harness.history.columns import PAIR, PLAIN, EventColumns, Values
 from splitbrain.harness.history.stored import EventData
-from splitbrain.harness.kernels import dispatch
+from splitbrain.harness.support.kernels import dispatch
 
 dispatch.disable_interpreter()  # the benchmarks load compiled code by checking a small history first
 

@@ -35,7 +35,7 @@ from numpy.typing import NDArray
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.checkers.linearizability.models import Mutex, Queue, Set, Stack
 from splitbrain.harness.history import History, Op, OpType
-from splitbrain.harness.kernels import dispatch
+from splitbrain.harness.support.kernels import dispatch
 
 SEARCH_SECONDS = 60.0
 

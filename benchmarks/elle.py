@@ -181,7 +181,7 @@ def write_json_lines(ops: Iterator[Op], path: Path) -> None:
 _MEASURED = """
 import json, resource, sys, time
 from splitbrain.checkers.elle import analysis, reader
-from splitbrain.harness.kernels import dispatch
+from splitbrain.harness.support.kernels import dispatch
 
 dispatch.disable_interpreter()
 began = time.perf_counter()

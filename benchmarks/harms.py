@@ -28,10 +28,10 @@ from typing import NamedTuple
 
 from splitbrain.harness import assembly, store
 from splitbrain.harness.options import parse_run_options, resolve
+from splitbrain.harness.records.finding_rules import FindingRules
 from splitbrain.harness.run.sampling import Sampler
 from splitbrain.harness.runner import Run, run_and_check, write_record
 from splitbrain.harness.store.coverage import collect_findings
-from splitbrain.harness.systems.finding_rules import FindingRules
 from splitbrain.harness.worlds.cluster import SamplingCluster
 from splitbrain.harness.worlds.netns.cluster import Netns
 from tests.support.harmed_service import write_system_file

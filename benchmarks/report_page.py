@@ -14,7 +14,7 @@ from collections import defaultdict
 from pathlib import Path
 from statistics import median
 
-from splitbrain.harness import report
+from splitbrain.harness.reading import report
 from splitbrain.harness.store import protocol_trace
 from tests.support import screenshot
 from tests.support.synthetic_runs import SyntheticRun, requests

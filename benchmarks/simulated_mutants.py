@@ -25,9 +25,9 @@ from typing import NamedTuple
 
 from benchmarks.blind_bugs import BUGS, NEEDS_REAL_PROCESSES
 from benchmarks.blind_search import measure
-from splitbrain.harness.campaigns.index.claims import READDRESS
 from splitbrain.harness.campaigns.night.simulated_order import GATE_SEED
 from splitbrain.harness.campaigns.shrinking.shrink import RUNS_MAX, shrink
+from splitbrain.harness.reading.index.claims import READDRESS
 from splitbrain.harness.scenarios.scenario import encode
 from splitbrain.harness.simulation.seeds import SeedResult
 from splitbrain.harness.simulation.sweep import run_seed

@@ -27,15 +27,15 @@ from pathlib import Path
 from statistics import median
 from tempfile import TemporaryDirectory
 
-from splitbrain.harness import report
 from splitbrain.harness.assembly import build_checkers, build_test
 from splitbrain.harness.history import History
-from splitbrain.harness.kernels import dispatch
+from splitbrain.harness.reading import report
 from splitbrain.harness.run.checking import check_history_and_decide_outcome
 from splitbrain.harness.run.loop import run_synchronously
 from splitbrain.harness.run.progress import PhaseRecorder
 from splitbrain.harness.simulation.sweep import SweepPlan, parse_seeds
 from splitbrain.harness.store import TestRecord, write_results, write_test_record
+from splitbrain.harness.support.kernels import dispatch
 from splitbrain.harness.worlds.sim import Sim
 from splitbrain.impl.simulation.watch import ClusterInvariantChecker
 

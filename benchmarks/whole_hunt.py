@@ -32,12 +32,12 @@ from pathlib import Path
 from benchmarks.targets.comparison import CHECKOUT, MeasurementFailed, run_python
 from benchmarks.trial_cost import WARM_UP
 from splitbrain import workloads
-from splitbrain.harness.campaigns.index.hunt import summarize
 from splitbrain.harness.crash_images.points import TORN
 from splitbrain.harness.crash_images.quick import SIGNS
 from splitbrain.harness.crash_images.second_crashes import AGAIN
 from splitbrain.harness.faults.kinds import MAINTENANCE
 from splitbrain.harness.file_patterns import classify_file
+from splitbrain.harness.reading.index.hunt import summarize
 from splitbrain.harness.store import StoreError, night, places
 from splitbrain.harness.workers import processes
 

@@ -31,7 +31,7 @@ from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.faults.operations import is_fault_operation
 from splitbrain.harness.faults.timeline import find_last_heal_time_ns
 from splitbrain.harness.history import History
-from splitbrain.harness.terminal import inflect
+from splitbrain.harness.support.terminal import inflect
 from splitbrain.harness.verdict import UNTESTED, Evidence, Verdict
 
 _NEXT_ATTEMPT_NS = 1_000_000_000

@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from splitbrain.checkers._common.time_bounds import NEEDS_RUNNING_NODES, build_lateness_excuse_details
 from splitbrain.harness.faults.timeline import find_first_non_link_fault, list_cluster_fault_states
 from splitbrain.harness.history import History
-from splitbrain.harness.terminal import pluralize
+from splitbrain.harness.support.terminal import pluralize
 from splitbrain.harness.verdict import Evidence, Verdict
 
 

@@ -44,7 +44,7 @@ from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.findings import select_examples
 from splitbrain.checkers._common.quantiles import compute_quantiles
 from splitbrain.harness.history import FAIL, INFO, OK, History
-from splitbrain.harness.terminal import inflect
+from splitbrain.harness.support.terminal import inflect
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, pick_most_severe_validity
 
 EVIDENCE_MAX = 5

@@ -63,7 +63,7 @@ from splitbrain.harness.faults.timeline import (
     merge_fault_intervals,
 )
 from splitbrain.harness.history import History
-from splitbrain.harness.terminal import pluralize
+from splitbrain.harness.support.terminal import pluralize
 from splitbrain.harness.verdict import (
     FINDINGS,
     OVERTIME,

@@ -39,6 +39,7 @@ import msgspec
 
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.falling_counts import Reading, find_lasting_fall
+from splitbrain.checkers._common.recovery import describe_declines, find_lasting_declines
 from splitbrain.checkers._invariant.evidence import SHOWN_MAX as SHOWN_MAX
 from splitbrain.checkers._invariant.evidence import build_evidence, describe_violation
 from splitbrain.checkers._invariant.pages import find_ids_off_page
@@ -53,8 +54,7 @@ from splitbrain.checkers._invariant.violations import find_violations, list_unfi
 from splitbrain.checkers.evidence.requirement import Finding, ObservedRun, Requirement
 from splitbrain.harness.faults.timeline import list_cluster_fault_states
 from splitbrain.harness.history import History
-from splitbrain.harness.judge.recovery import describe_declines, find_lasting_declines
-from splitbrain.harness.terminal import pluralize
+from splitbrain.harness.support.terminal import pluralize
 from splitbrain.harness.verdict import LATE, UNTESTED, Evidence, Verdict
 
 _DECLINES_MAX = 20

@@ -47,7 +47,7 @@ from splitbrain.harness.faults.kinds import FaultKind
 from splitbrain.harness.faults.operations import find_first_start
 from splitbrain.harness.faults.timeline import find_last_heal_time_ns
 from splitbrain.harness.history import History
-from splitbrain.harness.terminal import inflect
+from splitbrain.harness.support.terminal import inflect
 from splitbrain.harness.verdict import Evidence, Verdict
 
 _EARLY = "early expiry"

@@ -26,7 +26,7 @@ from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.findings import EVIDENCE_MAX, select_examples
 from splitbrain.harness.faults.operations import is_fault_operation
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.terminal import pluralize
+from splitbrain.harness.support.terminal import pluralize
 from splitbrain.harness.verdict import Evidence, Validity, Verdict
 
 CONFIG, SEQUENCE = "config", "sequence"

@@ -27,7 +27,7 @@ from typing import Any
 
 from splitbrain.checkers._common import describe
 from splitbrain.harness.history import OK, History
-from splitbrain.harness.terminal import inflect
+from splitbrain.harness.support.terminal import inflect
 from splitbrain.harness.verdict import Evidence, Verdict
 
 EVIDENCE_MAX = 5

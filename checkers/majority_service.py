@@ -25,7 +25,7 @@ from splitbrain.checkers._common.absences import Absence, list_absences, merge_e
 from splitbrain.checkers._common.outages import OutageFinder
 from splitbrain.checkers.service_account import Service, get_service_account
 from splitbrain.harness.history import History
-from splitbrain.harness.terminal import pluralize
+from splitbrain.harness.support.terminal import pluralize
 from splitbrain.harness.verdict import Evidence, Verdict
 
 _TAKEOVER_SECONDS_MIN, _TAKEOVER_ATTEMPTS_MIN = 2.0, 3

@@ -31,7 +31,7 @@ from splitbrain.harness import verdict as keys
 from splitbrain.harness.history import History
 from splitbrain.harness.records.availability import TESTED_ENTRIES, AvailabilityPromise, OutageBound
 from splitbrain.harness.records.options import Options
-from splitbrain.harness.terminal import pluralize
+from splitbrain.harness.support.terminal import pluralize
 from splitbrain.harness.verdict import Evidence, Verdict
 
 _CALM_REQUESTS = 5

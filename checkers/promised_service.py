@@ -30,7 +30,7 @@ from splitbrain.checkers.service_account import ERROR, get_service_account
 from splitbrain.harness.history import History
 from splitbrain.harness.records.availability import TARGETS, TESTED_ENTRIES, AvailabilityPromise
 from splitbrain.harness.records.options import Options
-from splitbrain.harness.terminal import pluralize
+from splitbrain.harness.support.terminal import pluralize
 from splitbrain.harness.verdict import MISSED_DEADLINE, OUTAGE_PROVEN_AT, TESTED, UNTESTED, Evidence, Verdict
 
 PROOF_SECONDS = 3.0

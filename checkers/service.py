@@ -10,7 +10,7 @@ Does not verify
     `checkers.evidence.operations`, for whose evidence the run has waited.
 
 Algorithm and source
-    The law of `harness.judge.recovery`, on each period of `checkers.service_account`.
+    The law of `checkers._common.recovery`, on each period of `checkers.service_account`.
 
 Complexity
     O(n log n + periods x kinds of operation x nodes) for n operations.
@@ -24,6 +24,7 @@ from typing import Any
 
 import msgspec
 
+from splitbrain.checkers._common.recovery import ATTEMPTS_MIN
 from splitbrain.checkers._watched_service import describe_new_errors, describe_watch
 from splitbrain.checkers.deadlines import allow_for_backoff, list_setback_ends_ns
 from splitbrain.checkers.evidence._relapses import Relapses
@@ -51,8 +52,7 @@ from splitbrain.checkers.service_record import (
 )
 from splitbrain.harness.faults.timeline import Fault
 from splitbrain.harness.history import History
-from splitbrain.harness.judge.recovery import ATTEMPTS_MIN
-from splitbrain.harness.terminal import pluralize
+from splitbrain.harness.support.terminal import pluralize
 from splitbrain.harness.verdict import (
     CONTROL_SECONDS,
     MISSED_DEADLINE,

@@ -48,7 +48,7 @@ from splitbrain.checkers.convergence import DIVERGED, Deadline, FinalReads, Read
 from splitbrain.harness.faults.operations import is_fault_operation
 from splitbrain.harness.faults.timeline import is_any_node_away, list_cluster_fault_states
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.terminal import inflect
+from splitbrain.harness.support.terminal import inflect
 from splitbrain.harness.verdict import (
     NEVER_SEEN_AGAIN,
     Evidence,

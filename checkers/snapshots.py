@@ -30,7 +30,7 @@ from msgspec.structs import replace
 from splitbrain.checkers._common.findings import RuleResults
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.harness.history import NEMESIS, History, Op
-from splitbrain.harness.terminal import inflect
+from splitbrain.harness.support.terminal import inflect
 from splitbrain.harness.verdict import Verdict
 
 _AS_REGISTER = {"read": "read", "save": "read", "write": "write", "restore": "write"}

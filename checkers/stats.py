@@ -25,7 +25,7 @@ import numpy as np
 
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.history import FAIL, INFO, OK, OPEN, History
-from splitbrain.harness.terminal import inflect
+from splitbrain.harness.support.terminal import inflect
 from splitbrain.harness.verdict import Validity, Verdict
 
 _OUTCOMES = {"ok": OK, "fail": FAIL, "info": INFO, "open": OPEN}

@@ -40,7 +40,7 @@ from typing import Any, NamedTuple
 
 from splitbrain.checkers._common import describe
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.terminal import pluralize
+from splitbrain.harness.support.terminal import pluralize
 from splitbrain.harness.verdict import CONTROLLED, Evidence, Validity, Verdict
 
 _PUBLISHES = ("publish", "flush")

@@ -40,9 +40,9 @@ from splitbrain.checkers._common.values import INFER_INITIAL
 from splitbrain.checkers.elle.transactions import NotTransactions, Workload, from_history
 from splitbrain.harness.history import BrokenHistory, History, edn
 from splitbrain.harness.history.json_array import write_json
-from splitbrain.harness.import_path import build_worker_environment
-from splitbrain.harness.kernels import dispatch
-from splitbrain.harness.kernels.timing import COMPILATION, COMPILING_MESSAGE
+from splitbrain.harness.support.import_path import build_worker_environment
+from splitbrain.harness.support.kernels import dispatch
+from splitbrain.harness.support.kernels.timing import COMPILATION, COMPILING_MESSAGE
 from splitbrain.harness.verdict import Evidence, Verdict
 
 EVIDENCE_MAX = 5

@@ -4,4 +4,4 @@ Start with the first page of docs/architecture.md. It follows one run through te
 `judge/judgement.py`, and says what to change for a new fault, checker, workload or rule of the judge.
 """
 
-from splitbrain.harness.kernels import sources as sources  # before any of them is loaded
+from splitbrain.harness.support.kernels import sources as sources  # before any of them is loaded

@@ -587,10 +587,10 @@ def _add_common_checkers(
     from splitbrain.checkers.total_availability import TotalAvailability
     from splitbrain.harness.errors import ErrorCode
     from splitbrain.harness.faults.operations import SCRIPT
-    from splitbrain.harness.judge.doubts import TimingSensitiveChecker
-    from splitbrain.harness.judge.exemptions import SurvivedFaults, apply_terms
-    from splitbrain.harness.judge.own_functions import apply_terms_to_own_functions
-    from splitbrain.harness.judge.windows import Terms
+    from splitbrain.harness.reading.judge.doubts import TimingSensitiveChecker
+    from splitbrain.harness.reading.judge.exemptions import SurvivedFaults, apply_terms
+    from splitbrain.harness.reading.judge.own_functions import apply_terms_to_own_functions
+    from splitbrain.harness.reading.judge.windows import Terms
     from splitbrain.harness.run.evidence import list_requirements
     from splitbrain.harness.run.final_phase import Converging
     from splitbrain.harness.systems import Replicated

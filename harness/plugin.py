@@ -44,13 +44,13 @@ from splitbrain.harness.options import (
 from splitbrain.harness.options.fault_plans import format_plan_id
 from splitbrain.harness.options.parsing import write_options
 from splitbrain.harness.scripted.options import share_command_line
-from splitbrain.harness.secrecy import Secrets, hide_recent_secrets
 from splitbrain.harness.store import StoreError, TestRecord
 from splitbrain.harness.store.fallback import format_fallback_notices
 from splitbrain.harness.suite import BRIEF, main_job
 from splitbrain.harness.suite.gate import list_stale_warnings, read_gate
 from splitbrain.harness.suite.run import PromiseTestRun
-from splitbrain.harness.terminal import make_printable
+from splitbrain.harness.support.secrecy import Secrets, hide_recent_secrets
+from splitbrain.harness.support.terminal import make_printable
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.catalogue import get_world_traits
 

@@ -21,14 +21,14 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
-from splitbrain.harness.attribute_types import find_type_error, read_annotations
 from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.faults.names import suggest_kind
+from splitbrain.harness.records.finding_rules import get_finding_rules
 from splitbrain.harness.records.known import KnownResult
 from splitbrain.harness.records.system_files import is_system_file
+from splitbrain.harness.support.attribute_types import find_type_error, read_annotations
 from splitbrain.harness.systems import System
 from splitbrain.harness.systems.abilities import Maintainable
-from splitbrain.harness.systems.finding_rules import get_finding_rules
 from splitbrain.harness.worlds import World
 from splitbrain.harness.worlds.catalogue import WORLDS as WORLDS
 

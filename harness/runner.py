@@ -23,10 +23,11 @@ from splitbrain.harness.assembly import (
 from splitbrain.harness.history import History
 from splitbrain.harness.history.op import decode_lines
 from splitbrain.harness.portable import write_new_record
+from splitbrain.harness.reading.harms.findings import add_harms
 from splitbrain.harness.run.checking import check_history_on_shared_machine
 from splitbrain.harness.run.control import append_control, build_load, find_control_seconds, remove_faults
 from splitbrain.harness.run.crowding import CpuLoadMonitor
-from splitbrain.harness.run.harms import add_harms
+from splitbrain.harness.run.harm_watch import build_harm_context
 from splitbrain.harness.run.loop import Inspect, Observer, run_synchronously
 from splitbrain.harness.run.planned_exits import compare_exits
 from splitbrain.harness.run.problems import Problem
@@ -138,7 +139,8 @@ def run_and_check(run: Run, directory: Path | None, supervisor: Supervisor | Non
                     run.test.nemesis.safety_only,
                     watchers.crowding,
                 )
-                return CheckedRun(run, history, phases, add_harms(results, history, run.test, file.parent))
+                results = add_harms(results, history, build_harm_context(run.test), file.parent)
+                return CheckedRun(run, history, phases, results)
 
         checked = check()
         is_over = supervisor.ends_at_failure and checked.results.outcome in FAILED

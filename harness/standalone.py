@@ -23,11 +23,11 @@ from splitbrain.harness.scripted import options as scripted_options
 from splitbrain.harness.scripted.cluster import ScriptedCluster
 from splitbrain.harness.scripted.outcome import describe_outcome, find_unittest_error, note_report
 from splitbrain.harness.scripted.session import RunEnded, Session
-from splitbrain.harness.secrecy import Secrets, hide_recent_secrets
 from splitbrain.harness.store.coverage import format_log_findings, list_untested
 from splitbrain.harness.suite import BRIEF, CLUSTERS
 from splitbrain.harness.suite.run import OUTCOME, explain_failure, format_warnings, record_outcome
-from splitbrain.harness.terminal import make_printable
+from splitbrain.harness.support.secrecy import Secrets, hide_recent_secrets
+from splitbrain.harness.support.terminal import make_printable
 from splitbrain.harness.worlds import SetupError
 
 

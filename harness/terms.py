@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from splitbrain.harness.judge.windows import Terms, get_required_reads
+from splitbrain.harness.reading.judge.windows import Terms, get_required_reads
 from splitbrain.harness.systems import Options, Promise, System
 
 

@@ -30,7 +30,7 @@ EXCUSED_BY = "excused by"
 """The key in `Verdict.details` that lists the kinds of problem, such as "crash", after which the violations
 prove nothing."""
 LIVENESS_EXCUSES = ("crowded", "speed", "client", "clock", "tracer", "probe", "switch")
-"""The kinds of problem that excuse every verdict on liveness (`harness.judge.doubts`)."""
+"""The kinds of problem that excuse every verdict on liveness (`harness.reading.judge.doubts`)."""
 
 TESTED = "tested"
 UNTESTED = "untested"
@@ -133,7 +133,7 @@ class Models(msgspec.Struct, kw_only=True, omit_defaults=True):
 
 
 class Excuse(msgspec.Struct, frozen=True):
-    """The reason why a failure does not make its run red. Only `harness.judge` gives one."""
+    """The reason why a failure does not make its run red. Only `harness.reading.judge` gives one."""
 
     kind: Literal["exemption", "doubt"]
     """An exemption was declared, and the run can pass. A doubt could not be ruled out, and it cannot."""

@@ -8,7 +8,10 @@ from importlib import import_module
 from typing import Literal
 
 STANDARD_FUNCTIONS = ("read", "write", "cas", "add", "enqueue", "dequeue", "txn")
-"""The functions that `WorkloadProfile.acts_like` may name. `harness.judge.operations` knows their values."""
+"""The functions that `WorkloadProfile.acts_like` may name.
+
+`harness.reading.judge.operations` knows their values.
+"""
 
 _REGISTRY = "splitbrain.workloads"
 

@@ -17,10 +17,10 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness.durations import convert_to_seconds
 from splitbrain.harness.faults.kinds import GOROUTINE
 from splitbrain.harness.faults.places import note_places
 from splitbrain.harness.generator import Operation
+from splitbrain.harness.support.durations import convert_to_seconds
 from splitbrain.harness.test import Environment, Package
 from splitbrain.harness.worlds import InjectionError, make_unsupported_error
 from splitbrain.harness.worlds.capabilities import GOROUTINE_HOLD

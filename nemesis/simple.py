@@ -19,11 +19,11 @@ from typing import Any
 from splitbrain.harness.active_faults import Effect, pause_unless_ended
 from splitbrain.harness.faults.kinds import FaultId, FaultKind, FaultRecord
 from splitbrain.harness.generator import Operation
+from splitbrain.harness.support.waiting import wait_until
 from splitbrain.harness.systems.addresses import explain_fixed_addresses
 from splitbrain.harness.systems.clients import Refused
 from splitbrain.harness.systems.support.streams import open_stream
 from splitbrain.harness.test import Environment, Package
-from splitbrain.harness.waiting import wait_until
 from splitbrain.harness.worlds import InjectionError
 from splitbrain.harness.worlds.cluster import ClusterWithSlowRestarts
 from splitbrain.harness.worlds.fast_loop import convert_real_to_loop_seconds

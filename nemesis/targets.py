@@ -23,11 +23,11 @@ from typing import Any
 
 from splitbrain.harness.faults.kinds import get_fault_kind
 from splitbrain.harness.faults.survival import AIMED_KINDS, Survival
+from splitbrain.harness.support.waiting import Polls
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.addresses import explain_fixed_addresses
 from splitbrain.harness.systems.declared import list_replicated_nodes, list_third_party_nodes, names_leader
 from splitbrain.harness.test import Environment
-from splitbrain.harness.waiting import Polls
 from splitbrain.harness.worlds import InjectionError
 from splitbrain.harness.worlds.instants import await_idle
 from splitbrain.nemesis.grudges import compute_majority_size

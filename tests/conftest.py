@@ -20,7 +20,7 @@ from tempfile import TemporaryDirectory
 import pytest
 from hypothesis import HealthCheck, Phase, settings
 
-from splitbrain.harness.kernels import dispatch
+from splitbrain.harness.support.kernels import dispatch
 from splitbrain.harness.workers import capacity
 from tests.support import campaigns, capabilities, durations, failed_files, parts, privileges, skips, tiers
 
@@ -35,10 +35,10 @@ GROUPS = (
     "harness/worlds/kubernetes/*",
     "harness/worlds/ssh/test_ssh.py harness/worlds/ssh/test_left.py",
     "harness/worlds/ssh/*",
-    "harness/report/test_browser.py",
-    "harness/campaigns/index/test_browser.py",
-    "harness/campaigns/index/test_bugs.py",
-    "harness/campaigns/index/test_links.py",
+    "harness/reading/report/test_browser.py",
+    "harness/reading/index/test_browser.py",
+    "harness/reading/index/test_bugs.py",
+    "harness/reading/index/test_links.py",
     "harness/run/test_codes.py",
     "harness/simulation/test_sweep.py",
     "impl/commands/test_commands.py",

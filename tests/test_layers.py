@@ -21,10 +21,9 @@ WINGS = {
         options runner.py assembly.py trust run registry.py test.py terms.py portable.py spec_paths.py
         workload_profile.py active_faults.py systems generator worlds workers /nemesis /workloads
     """,
-    "reading": "results.py report campaigns/index kept confirmation.py judge /checkers",
+    "reading": "reading /checkers",
     "records": """
-        store records faults history log_errors file_patterns.py text_files.py attribute_types.py secrecy
-        durations.py errors.py import_path.py kernels limits.py remedies.py terminal.py verdict.py waiting.py
+        store records faults history log_errors support file_patterns.py errors.py limits.py verdict.py
         __init__.py
     """,
     "proconsul": "/impl",
@@ -36,8 +35,8 @@ MAY_IMPORT = {
     "records": {"records"},
     "proconsul": {"proconsul"},
 }
-# A workload chooses its checkers, and the loop gives them and the judge the finished history.
-CALLED_BY_RUNS = ("checkers/", "harness/judge/")
+# A workload chooses its checkers, and the loop gives the history to them, the judge and the findings.
+CALLED_BY_RUNS = ("checkers/", "harness/reading/judge/", "harness/reading/harms/")
 WING_OF = {
     name[1:] if name.startswith("/") else f"harness/{name}": wing
     for wing, names in WINGS.items()
@@ -50,7 +49,7 @@ LAYERS = {
         hunt
         keeping
         night
-        index shrinking
+        shrinking
         __init__.py
     """,
     "harness/worlds/": """
@@ -122,12 +121,12 @@ def test_only_records_cross_between_the_wings():
 @pytest.mark.parametrize(
     ("source", "target"),
     [
-        ("harness/report/issue.py", "harness/registry.py"),
-        ("harness/campaigns/index/view.py", "harness/campaigns/night/plan.py"),
+        ("harness/reading/report/issue.py", "harness/registry.py"),
+        ("harness/reading/index/view.py", "harness/campaigns/night/plan.py"),
         ("harness/store/run_directory.py", "harness/systems/system.py"),
         ("checkers/catalogue.py", "workloads/register.py"),
-        ("harness/judge/judgement.py", "harness/worlds/cluster.py"),
-        ("harness/run/loop.py", "harness/report/issue.py"),
+        ("harness/reading/judge/judgement.py", "harness/worlds/cluster.py"),
+        ("harness/run/loop.py", "harness/reading/report/issue.py"),
     ],
 )
 def test_an_import_across_the_wings_is_found(source, target):

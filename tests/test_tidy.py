@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.kernels.sources import SOURCES, find_transitive_imports
+from splitbrain.harness.support.kernels.sources import SOURCES, find_transitive_imports
 
 ROOT = Path(__file__).parents[1]
 
@@ -29,18 +29,18 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "impl/program.py": ("impl",),  # names the simulator's watch, which it does not load itself
     "harness/history": (
         "harness.history",
-        "harness.kernels",
+        "harness.support.kernels",
         "harness.limits",
-        "harness.text_files",
+        "harness.support.text_files",
         "harness.errors",
     ),
     "harness/errors.py": (),
     "harness/limits.py": (),
-    "harness/terminal.py": (),
+    "harness/support/terminal.py": (),
     "harness/verdict.py": (),
-    "harness/import_path.py": ("ROOT",),
-    "harness/kernels": ("harness.kernels", "harness.import_path"),
-    "harness/kernels/sources.py": (),
+    "harness/support/import_path.py": ("ROOT",),
+    "harness/support/kernels": ("harness.support.kernels", "harness.support.import_path"),
+    "harness/support/kernels/sources.py": (),
     "harness/faults/kinds": (
         "harness.faults.kinds",
         "harness.faults.requests",
@@ -52,25 +52,19 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "harness/faults/timeline.py": ("harness.history", "harness.faults.kinds", "harness.faults.operations"),
     "harness/faults/replayed.py": ("harness.faults.kinds", "harness.faults.timeline"),
     "checkers": (
-        *("checkers", "harness.kernels", "harness.history", "harness.verdict"),
-        *("harness.limits", "harness.terminal", "harness.errors", "harness.import_path"),
+        *("checkers", "harness.support.kernels", "harness.history", "harness.verdict"),
+        *("harness.limits", "harness.support.terminal", "harness.errors", "harness.support.import_path"),
         *("harness.faults.timeline", "harness.faults.kinds", "harness.faults.operations"),
         "harness.faults.replayed",
         *("harness.records.availability", "harness.records.losable_nodes", "harness.records.options"),
-        *("harness.judge.recovery", "harness.records.checker"),
-    ),
-    "checkers/unpromised.py": (  # the released entry points of the judge
-        *("checkers", "harness.history", "harness.verdict", "harness.judge", "harness.records.promises"),
+        "harness.records.checker",
     ),
     "nemesis": ("nemesis", "harness"),
     "workloads": ("workloads", "checkers", "harness"),
     "harness/assembly.py": OURS,
     "harness/run/evidence.py": ("harness", "checkers.evidence", "checkers.deadlines"),
     "harness/run/control.py": ("harness", "checkers.evidence"),
-    **{
-        f"harness/run/{name}.py": ("harness", "checkers.service_account")
-        for name in ("harms", "rises", "slowdowns", "busy_loops", "leaks")
-    },
+    "harness/reading/harms": ("harness", "checkers.service_account"),
     "harness/test.py": ("harness", "checkers.evidence.requirement"),
     "harness/cli/check.py": OURS,
     "harness/run/absences.py": (
@@ -90,7 +84,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "harness/plugin.py": OURS,
     "harness/campaigns/night/plan.py": OURS,
     "harness/cli/doctor.py": ("harness", "nemesis"),
-    "harness/report": (
+    "harness/reading/report": (
         "harness",
         "checkers.service_account",
         "checkers.service_record",

@@ -13,7 +13,7 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Step
 from splitbrain.harness.generator.core import fill_in_process_and_time
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.judge.windows import Window
+from splitbrain.harness.reading.judge.windows import Window
 
 _COUNT_PAUSE_NS = gen.nanoseconds(0.5)
 _COUNT_PAUSE_FACTOR = 4

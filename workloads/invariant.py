@@ -37,7 +37,7 @@ from splitbrain.checkers.invariant import (
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.judge.windows import list_windows
+from splitbrain.harness.reading.judge.windows import list_windows
 from splitbrain.harness.records.failure_kinds import KINDS_BY_SOURCE, join_key
 from splitbrain.harness.systems.described.actions import Request
 from splitbrain.harness.systems.described.invariant import Check, Invariant

@@ -40,7 +40,7 @@ from splitbrain.harness.generator import (
     fill_in_process_and_time,
 )
 from splitbrain.harness.history import UNSUPPORTED, History, Op
-from splitbrain.harness.judge.windows import list_windows
+from splitbrain.harness.reading.judge.windows import list_windows
 from splitbrain.harness.systems.clients import KV, NOT_SENT, Deleting, Refused
 from splitbrain.harness.terms import build_terms
 from splitbrain.harness.test import SINGLE_KEYS, Anomaly, Checker, Client, OnlineChecker, Test, Workload

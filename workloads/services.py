@@ -20,10 +20,11 @@ from splitbrain.checkers.evidence.requirement import Requirement
 from splitbrain.checkers.evidence.visibility import Access, WritesAreSeen
 from splitbrain.checkers.membership.discovery import Discovery
 from splitbrain.checkers.membership.indexes import LookupIndexes
-from splitbrain.checkers.unpromised import Unpromised
 from splitbrain.harness.faults.kinds import get_fault_kind
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step, reserve
 from splitbrain.harness.history import Op
+from splitbrain.harness.reading.judge.exemptions import apply_terms
+from splitbrain.harness.reading.judge.windows import Terms
 from splitbrain.harness.systems import Options, System
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.workload_profile import WorkloadProfile
@@ -101,7 +102,7 @@ class Services(Workload):
             fresh=fresh, nodes=list_servers_with_monotonic_reads(test), required=False
         )
         if test.promise is not None and test.promise.model == "eventual":  # its indexes have no order
-            indexes = Unpromised(LookupIndexes(required=False))
+            indexes = apply_terms(LookupIndexes(required=False), Terms(given=False))
         return (
             Discovery(
                 get_discovery_bound_seconds(test),

@@ -17,7 +17,7 @@ from benchmarks.known_bugs.confirmation import confirm
 from benchmarks.known_bugs.hunts import Hunt, HuntError
 from benchmarks.known_bugs.releases import InstallError, Release
 from benchmarks.known_bugs.rows import NEWEST, ROWS, Row
-from splitbrain.harness.campaigns.index.failures import format_duration
+from splitbrain.harness.reading.index.failures import format_duration
 
 BUDGET_MINUTES = 10
 NEWEST_BUDGET_MINUTES = 5

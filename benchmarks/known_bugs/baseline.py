@@ -13,7 +13,7 @@ from tempfile import TemporaryDirectory
 from benchmarks.known_bugs.rows import Row
 from splitbrain import workloads
 from splitbrain.harness import store
-from splitbrain.harness.campaigns.index.failures import format_duration
+from splitbrain.harness.reading.index.failures import format_duration
 
 _JOBS = 2
 

@@ -19,9 +19,9 @@ from benchmarks.known_bugs.results import Failure, Result
 from benchmarks.known_bugs.rows import Row, read_results_with_lines
 from splitbrain.harness import registry, store
 from splitbrain.harness.campaigns.hunt.space import build_trial_space
-from splitbrain.harness.campaigns.index.hunt import summarize
 from splitbrain.harness.campaigns.night import plan
 from splitbrain.harness.options import get_option_value, parse_options
+from splitbrain.harness.reading.index.hunt import summarize
 from splitbrain.harness.store import night
 
 SPLITBRAIN = (str(Path(sysconfig.get_path("scripts"), "splitbrain")),)

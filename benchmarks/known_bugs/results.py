@@ -11,7 +11,7 @@ import msgspec
 
 from benchmarks.known_bugs.rows import Row
 from splitbrain.harness import store
-from splitbrain.harness.campaigns.index.failures import format_duration
+from splitbrain.harness.reading.index.failures import format_duration
 
 
 class Repeats(msgspec.Struct):

@@ -12,7 +12,7 @@ from splitbrain.harness import store
 from splitbrain.harness.faults.kinds import RequestRecord
 from splitbrain.harness.faults.timeline import Fault, list_effective_faults
 from splitbrain.harness.history import History
-from splitbrain.harness.judge.exercise import is_idle, list_victims
+from splitbrain.harness.reading.judge.exercise import is_idle, list_victims
 from splitbrain.harness.store.checklist import Cell
 from splitbrain.harness.store.night import NightRecord
 from splitbrain.harness.store.signatures import list_allowed_keys, list_keys

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from benchmarks.known_bugs.rows import Row, read_results_with_lines
 from splitbrain.harness import store
-from splitbrain.harness.campaigns.index.hunt import summarize
+from splitbrain.harness.reading.index.hunt import summarize
 from splitbrain.harness.store.night import NightRecord
 
 

@@ -11,8 +11,8 @@ from benchmarks.known_bugs.releases import Release
 from benchmarks.known_bugs.results import Failure
 from benchmarks.known_bugs.rows import Row, read_results_with_lines
 from splitbrain.harness import store
-from splitbrain.harness.campaigns.index.failures import FailureGroup, format_duration
-from splitbrain.harness.campaigns.index.hunt import summarize
+from splitbrain.harness.reading.index.failures import FailureGroup, format_duration
+from splitbrain.harness.reading.index.hunt import summarize
 from splitbrain.harness.store.night import NightRecord
 
 _CONTROL_RUNS = 3

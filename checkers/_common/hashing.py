@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from splitbrain.harness.kernels.dispatch import njit
+from splitbrain.harness.support.kernels.dispatch import njit
 
 GOLDEN_RATIO = np.uint64(0x9E3779B97F4A7C15)
 MIXER = np.uint64(0xBF58476D1CE4E5B9)

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from splitbrain.harness.faults.kinds import ActionRecord
 from splitbrain.harness.faults.timeline import Fault
-from splitbrain.harness.terminal import make_printable
+from splitbrain.harness.support.terminal import make_printable
 
 _REASON_LENGTH_MAX = 120
 

@@ -10,7 +10,7 @@ from splitbrain.checkers._common.hashing import GOLDEN_RATIO, MIXER, multiply_ad
 from splitbrain.checkers._common.register_kinds import CAS, FAILED_CAS, READ, WRITE
 from splitbrain.checkers._common.scalars import view
 from splitbrain.harness.history import FAIL, NOTHING, OK, OTHER, PAIR, PLAIN
-from splitbrain.harness.kernels.dispatch import njit
+from splitbrain.harness.support.kernels.dispatch import njit
 
 Bytes = NDArray[np.int8]
 Shorts = NDArray[np.int32]

@@ -6,7 +6,7 @@ from typing import Any, cast
 
 from numpy.typing import NDArray
 
-from splitbrain.harness.kernels.dispatch import Kernel, njit
+from splitbrain.harness.support.kernels.dispatch import Kernel, njit
 
 
 @njit(cache=True, nogil=True, interpret=False)

@@ -2,7 +2,7 @@
 
 A time bound holds in a healthy cluster. A checker infers health from the recorded faults, but the history
 does not show that a node crashed, that the system never recovered, or that the machine was saturated. The run
-knows that, and withdraws a marked verdict (`harness.judge.doubts`).
+knows that, and withdraws a marked verdict (`harness.reading.judge.doubts`).
 """
 
 from __future__ import annotations

@@ -14,7 +14,7 @@ from splitbrain.checkers.elle._workloads import find_dependencies
 from splitbrain.checkers.elle.graph import find_graph_level_for_anomalies
 from splitbrain.checkers.elle.transactions import Transactions, Workload, validate_workload
 from splitbrain.harness.history import OK
-from splitbrain.harness.terminal import inflect
+from splitbrain.harness.support.terminal import inflect
 from splitbrain.harness.verdict import Evidence, Validity, Verdict
 
 if TYPE_CHECKING:

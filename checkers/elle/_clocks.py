@@ -13,7 +13,7 @@ from numpy.typing import NDArray
 
 from splitbrain.checkers.elle import _graph, _inference
 from splitbrain.checkers.elle.graph import Graph
-from splitbrain.harness.kernels.dispatch import njit
+from splitbrain.harness.support.kernels.dispatch import njit
 
 _NODES_PER_NEW_EDGE_MIN = 4
 """With more new edges than this allows, propagation is slower than computing all clocks."""

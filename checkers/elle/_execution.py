@@ -10,7 +10,7 @@ from numpy.typing import NDArray
 
 from splitbrain.checkers.elle._graph import KINDS, RW
 from splitbrain.checkers.elle._inference import ReadTable
-from splitbrain.harness.kernels.dispatch import njit
+from splitbrain.harness.support.kernels.dispatch import njit
 
 
 class DatabaseState(NamedTuple):

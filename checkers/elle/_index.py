@@ -6,7 +6,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers._common.hashing import hash_to_slot
-from splitbrain.harness.kernels.dispatch import njit
+from splitbrain.harness.support.kernels.dispatch import njit
 
 
 @njit(cache=True, nogil=True)

@@ -38,7 +38,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers.elle._graph import KINDS, NONE, RW
-from splitbrain.harness.kernels.dispatch import njit
+from splitbrain.harness.support.kernels.dispatch import njit
 
 NEVER = np.int32(2**31 - 1)
 NO_SUM = -(1 << 62)

@@ -10,7 +10,7 @@ from numpy.typing import NDArray
 
 from splitbrain.checkers.elle._guarantees import NOTHING, UNKNOWN, ObservedVersions
 from splitbrain.checkers.elle._lists import NOWHERE, ListColumns, VersionOrders, find_last_observed_append
-from splitbrain.harness.kernels.dispatch import njit
+from splitbrain.harness.support.kernels.dispatch import njit
 
 
 @njit(cache=True, nogil=True)

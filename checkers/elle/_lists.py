@@ -49,7 +49,7 @@ from splitbrain.checkers.elle._findings import (
 )
 from splitbrain.checkers.elle._graph import CONSISTENT_VIEW, KINDS, LINK, NONE, READ_COMMITTED, RW, WR, WW
 from splitbrain.checkers.elle._index import find_writer
-from splitbrain.harness.kernels.dispatch import njit
+from splitbrain.harness.support.kernels.dispatch import njit
 
 NOWHERE = -1
 """Marks an element of a version order that was never appended, or that is a duplicate."""

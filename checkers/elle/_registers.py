@@ -26,7 +26,7 @@ from splitbrain.checkers.elle._findings import (
 )
 from splitbrain.checkers.elle._graph import WR
 from splitbrain.checkers.elle._index import find_writer
-from splitbrain.harness.kernels.dispatch import njit
+from splitbrain.harness.support.kernels.dispatch import njit
 
 NOTHING, NOWHERE, NOT_READ = -1, -2, -3
 """Special results of `find_observed_writes`: the initial state, a value that was never written, and not an

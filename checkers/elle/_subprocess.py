@@ -17,8 +17,8 @@ from splitbrain.checkers.elle import analysis
 from splitbrain.checkers.elle.consistency import UnknownModelOrAnomaly
 from splitbrain.checkers.elle.transactions import NotTransactions
 from splitbrain.harness.history import BrokenHistory
-from splitbrain.harness.kernels.startup import tune_process_for_checking
-from splitbrain.harness.kernels.timing import COMPILATION
+from splitbrain.harness.support.kernels.startup import tune_process_for_checking
+from splitbrain.harness.support.kernels.timing import COMPILATION
 
 
 def _print_error(line: str) -> None:

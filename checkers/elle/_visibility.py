@@ -22,7 +22,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers.elle._inference import ReadTable, TransactionChains, WritersByKey
-from splitbrain.harness.kernels.dispatch import njit
+from splitbrain.harness.support.kernels.dispatch import njit
 
 NOTHING = -1
 """The edge target that stands for the initial state. No transaction can precede it, so such an edge is a

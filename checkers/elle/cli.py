@@ -29,8 +29,8 @@ from splitbrain.harness import limits
 from splitbrain.harness.history import BrokenHistory, edn, files, formats
 from splitbrain.harness.history.absent_results import describe_absent_results
 from splitbrain.harness.history.arguments import add_arguments, build_read_options
-from splitbrain.harness.kernels.startup import tune_process_for_checking
-from splitbrain.harness.terminal import make_printable
+from splitbrain.harness.support.kernels.startup import tune_process_for_checking
+from splitbrain.harness.support.terminal import make_printable
 
 if TYPE_CHECKING:
     from splitbrain.checkers import Checker
@@ -98,7 +98,7 @@ def _run_command(arguments: Sequence[str] | None) -> int:
 
 
 def _announce_kernel_compilation() -> None:
-    from splitbrain.harness.kernels.timing import COMPILATION
+    from splitbrain.harness.support.kernels.timing import COMPILATION
 
     COMPILATION.tell = lambda line: _print_error(f"elle-py: {line}")
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import numpy as np
 
+from splitbrain.checkers._common import recovery
 from splitbrain.checkers.evidence._shortfalls import DOWN_CODES, Bounds
 from splitbrain.checkers.service_account import SUCCESS, Attempts
 from splitbrain.harness.errors import ErrorCode
-from splitbrain.harness.judge import recovery
 
 
 class Successes:

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections import defaultdict
 from dataclasses import dataclass, field
 
+from splitbrain.checkers._common.recovery import ATTEMPTS_MIN
 from splitbrain.checkers.evidence._relapses import GAP_FACTOR, OUTAGES_MIN
 from splitbrain.checkers.evidence._shortfalls import SILENCE_SECONDS_MIN
 from splitbrain.checkers.evidence._subjects import Subject
-from splitbrain.harness.judge.recovery import ATTEMPTS_MIN
 
 _CALM_NS_MAX = 10_000_000_000
 """An outage after a longer calm is taken for a single incident, such as a stall of the machine."""

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
+from splitbrain.checkers._common import recovery
 from splitbrain.checkers.evidence._relapse_watch import RelapseWatch
 from splitbrain.checkers.evidence._subjects import Subject, Subjects
 from splitbrain.checkers.evidence.requirement import DRAWS_MAX, Progress
 from splitbrain.harness.history import Op
-from splitbrain.harness.judge import recovery
 
 _FAILING_DRAWS_MAX = 4 * DRAWS_MAX
 """A failing kind must be watched until its time is up, and chance may spare its node for long."""

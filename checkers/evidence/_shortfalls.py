@@ -9,9 +9,9 @@ from typing import Literal, NamedTuple
 
 import numpy as np
 
+from splitbrain.checkers._common import recovery
 from splitbrain.checkers.service_account import ERROR, Attempts
 from splitbrain.harness.errors import ErrorCode
-from splitbrain.harness.judge import recovery
 
 DOWN_CODES = (ErrorCode.TIMEOUT, ErrorCode.NO_CONNECTION)
 """The errors that need no statistics, because a healthy node does not cause them."""

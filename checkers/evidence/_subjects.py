@@ -9,11 +9,11 @@ from typing import NamedTuple, Protocol
 
 import numpy as np
 
+from splitbrain.checkers._common import recovery
 from splitbrain.checkers.evidence._shortfalls import Stretch
 from splitbrain.checkers.service_account import DECLINE, DECLINES, DOUBTED, ERROR, SUCCESS, UNSENT, Attempts
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.history import Op
-from splitbrain.harness.judge import recovery
 
 
 class Subject(NamedTuple):

@@ -24,6 +24,7 @@ from typing import Literal, NamedTuple
 import msgspec
 import numpy as np
 
+from splitbrain.checkers._common import recovery
 from splitbrain.checkers.evidence._relapses import Relapses
 from splitbrain.checkers.evidence._shortfalls import Stretch, iter_stretches
 from splitbrain.checkers.service_account import (
@@ -38,7 +39,6 @@ from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.faults.operations import CONTROL
 from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import History
-from splitbrain.harness.judge import recovery
 
 _WINDOW_SECONDS = 40
 """For how long a control goes on after the age at which the errors began, if they lasted as long."""

@@ -12,7 +12,7 @@ from numpy.typing import NDArray
 from splitbrain.checkers.evidence.requirement import Finding, ObservedRun, Requirement
 from splitbrain.checkers.service_account import ERROR, NEVER_NS, SUCCESS, Attempts, get_service_account
 from splitbrain.harness.history import OK, Op
-from splitbrain.harness.terminal import pluralize
+from splitbrain.harness.support.terminal import pluralize
 
 _ATTEMPTS_MIN = 8
 

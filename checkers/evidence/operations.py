@@ -4,8 +4,8 @@ Rules
 -----
 1. A failure within the system's time to recover says nothing. Only *late* failures count against it.
    If that time is only a default, a success within the longest wait makes up for them.
-2. A kind must succeed again, and get its earlier share of answers. `harness.judge.recovery` has the margin,
-   and decides whether failures are too many for chance.
+2. A kind must succeed again, and get its earlier share of answers. `checkers._common.recovery` has the
+   margin, and decides whether failures are too many for chance.
 3. A workload may stop generating a kind, such as its set-up. That is reported, and costs the pass only if
    the workload requires the kind. But some kind must succeed after the last heal.
 4. If several nodes performed a required kind before the faults, it must work again on each node. If only one
@@ -22,6 +22,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
+from splitbrain.checkers._common import recovery
 from splitbrain.checkers.evidence._attempts import Successes
 from splitbrain.checkers.evidence._shortfall_watch import ShortfallWatch
 from splitbrain.checkers.evidence._shortfalls import Stretch, iter_stretches
@@ -38,8 +39,7 @@ from splitbrain.checkers.evidence.requirement import (
 from splitbrain.checkers.service_account import DECLINES, classify_attempts
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.history import Op
-from splitbrain.harness.judge import recovery
-from splitbrain.harness.terminal import pluralize
+from splitbrain.harness.support.terminal import pluralize
 
 WRITING_TRANSACTION = "writing txn"
 

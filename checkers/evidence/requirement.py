@@ -16,7 +16,7 @@ from splitbrain.checkers.evidence.control import WithoutFaults, read_control
 from splitbrain.checkers.service_account import get_service_account
 from splitbrain.harness.faults.timeline import find_last_heal_time_ns, list_cluster_fault_states
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.terminal import start_sentence
+from splitbrain.harness.support.terminal import start_sentence
 
 DRAWS_MAX = 100
 """For how many operations the recovery waits for one that the workload may no longer generate."""
@@ -101,10 +101,6 @@ class ObservedRun:
             chunk = rows[first : first + _CHUNK_ROWS]
             completions = map(ops.__getitem__, operations.complete[chunk].tolist())
             yield from zip(began[chunk].tolist(), completions, strict=True)
-
-    def list_baseline(self) -> list[Op]:
-        """Return the first successful completions, up to the first fault."""
-        return list(islice((op for op in self._iter_before_faults() if op.type == "ok"), BASELINE_MAX))
 
     def list_earliest(self) -> list[Op]:
         """Return the first completions of any type, up to the first fault."""

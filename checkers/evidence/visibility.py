@@ -19,7 +19,7 @@ from splitbrain.checkers.evidence.requirement import (
     Requirement,
 )
 from splitbrain.harness.history import Op
-from splitbrain.harness.terminal import pluralize
+from splitbrain.harness.support.terminal import pluralize
 
 Access = tuple[str, Hashable, Iterable[Any]]
 """("w", key, values written) or ("r", key, values seen). None is no value."""

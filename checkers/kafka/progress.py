@@ -15,7 +15,7 @@ from typing import Any
 from splitbrain.checkers._common.values import make_hashable
 from splitbrain.checkers.evidence.requirement import Collector, Finding, ObservedRun, Progress, Requirement
 from splitbrain.harness.history import Op
-from splitbrain.harness.terminal import pluralize
+from splitbrain.harness.support.terminal import pluralize
 
 _POLLS_PER_MEMBER = 20
 """Only one member has a log. After this many polls for each, it has almost certainly had its turn."""

@@ -37,7 +37,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers._common.hashing import GOLDEN_RATIO, hash_to_slot, multiply_add
-from splitbrain.harness.kernels.dispatch import njit
+from splitbrain.harness.support.kernels.dispatch import njit
 
 READ, WRITE, CAS, FAILED_CAS, TABLE, TABLE_READ_ONLY = range(6)
 

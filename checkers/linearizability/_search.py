@@ -35,7 +35,7 @@ from splitbrain.checkers.linearizability._configurations import (
     TABLE_READ_ONLY,
 )
 from splitbrain.checkers.linearizability._simplify import SearchArrays, build_search_arrays
-from splitbrain.harness.kernels.timing import read_checker_clock
+from splitbrain.harness.support.kernels.timing import read_checker_clock
 
 __all__ = [
     "FAILED_CAS",

@@ -48,7 +48,7 @@ from splitbrain.checkers.linearizability._configurations import (
     Ints,
     Shorts,
 )
-from splitbrain.harness.kernels.dispatch import njit
+from splitbrain.harness.support.kernels.dispatch import njit
 
 
 @njit(cache=True, nogil=True)

@@ -24,7 +24,7 @@ from splitbrain.checkers.linearizability._search import (
     SearchProblem,
     search_for_linearization,
 )
-from splitbrain.harness.kernels.timing import read_checker_clock
+from splitbrain.harness.support.kernels.timing import read_checker_clock
 
 SECONDS = 5.0
 _SEARCH_SECONDS = 1.0

@@ -37,7 +37,7 @@ from numpy.typing import NDArray
 from splitbrain.checkers._common.register_columns import RegisterArrays, RegisterOperations
 from splitbrain.checkers._common.register_kinds import CAS, READ, WRITE
 from splitbrain.harness.history import History
-from splitbrain.harness.kernels.dispatch import njit
+from splitbrain.harness.support.kernels.dispatch import njit
 from splitbrain.harness.verdict import Evidence
 
 IN_ORDER, TWO_WRITES, TWO_VALUES, NO_WRITE, BACKWARD, NOT_EXPECTED, UNDECIDED = range(7)

@@ -48,7 +48,7 @@ from splitbrain.checkers._common.hashing import hash_to_slot
 from splitbrain.checkers._common.register_columns import RegisterOperations
 from splitbrain.checkers._common.register_kinds import CAS, FAILED_CAS, READ, WRITE
 from splitbrain.checkers._common.scalars import view
-from splitbrain.harness.kernels.dispatch import njit
+from splitbrain.harness.support.kernels.dispatch import njit
 
 NO_VIOLATION, PHANTOM, TWO_SUCCESSORS, CYCLE, ORDER, CONFLICT = range(6)
 """The result for a key, with the operations that show it (see `check_zones`):

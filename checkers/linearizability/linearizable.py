@@ -95,8 +95,8 @@ from splitbrain.checkers.linearizability.monitors import (
 )
 from splitbrain.checkers.linearizability.monitors._evidence import build_evidence
 from splitbrain.harness.history import INFO, OK, History
-from splitbrain.harness.kernels.timing import read_checker_clock
-from splitbrain.harness.terminal import inflect
+from splitbrain.harness.support.kernels.timing import read_checker_clock
+from splitbrain.harness.support.terminal import inflect
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, pick_most_severe_validity
 
 if TYPE_CHECKING:

@@ -46,7 +46,7 @@ from splitbrain.checkers.membership._instances import (
 )
 from splitbrain.checkers.membership._membership import MembershipHistory, StablePeriod
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.terminal import pluralize
+from splitbrain.harness.support.terminal import pluralize
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, pick_most_severe_validity
 
 EVIDENCE_MAX = 5

@@ -22,7 +22,7 @@ from splitbrain.harness.faults.operations import (
     is_fault_start,
 )
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.terminal import inflect
+from splitbrain.harness.support.terminal import inflect
 from splitbrain.harness.verdict import Evidence, Validity, Verdict
 
 EVIDENCE_MAX = 3

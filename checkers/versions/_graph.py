@@ -22,7 +22,7 @@ from numpy.typing import NDArray
 from splitbrain.checkers._common.register_columns import RegisterArrays
 from splitbrain.checkers.versions._columns import VersionOrder
 from splitbrain.checkers.versions._versions import VersionHistory
-from splitbrain.harness.kernels.dispatch import njit
+from splitbrain.harness.support.kernels.dispatch import njit
 
 CYCLE_STARTS_MAX = 200
 """The maximum number of vertices from which the shortest cycle is searched."""

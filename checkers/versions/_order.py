@@ -7,7 +7,7 @@ from numpy.typing import NDArray
 
 from splitbrain.checkers._common.register_columns import RegisterArrays
 from splitbrain.checkers.versions._columns import VersionOrder
-from splitbrain.harness.kernels.dispatch import njit
+from splitbrain.harness.support.kernels.dispatch import njit
 
 LAST_NUMBER = np.iinfo(np.int64).max
 

@@ -14,7 +14,7 @@ from numpy.typing import NDArray
 
 from splitbrain.checkers._common.register_columns import RegisterArrays
 from splitbrain.checkers.versions._columns import OperationVersionColumns
-from splitbrain.harness.kernels.dispatch import njit
+from splitbrain.harness.support.kernels.dispatch import njit
 
 RYW, MR, MW, WFR, PREFIX = range(5)
 """Read your writes, monotonic reads, monotonic writes, writes follow reads, consistent prefix."""

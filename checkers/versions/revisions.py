@@ -41,7 +41,7 @@ from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.calls import Anomaly, Call, build_evidence_per_anomaly_kind
 from splitbrain.checkers.versions._revision_log import KeyChange, ParsedOperations, Read, RevisionLog, Watch
 from splitbrain.harness.history import History
-from splitbrain.harness.terminal import inflect
+from splitbrain.harness.support.terminal import inflect
 from splitbrain.harness.verdict import Validity, Verdict
 
 _STALE_READ = "stale read"

@@ -45,7 +45,7 @@ from splitbrain.checkers.versions._seen import (
 from splitbrain.checkers.versions._versions import VersionHistory, infer_versions
 from splitbrain.harness.faults.timeline import NodeRestartTimeline
 from splitbrain.harness.history import OK, History
-from splitbrain.harness.terminal import inflect
+from splitbrain.harness.support.terminal import inflect
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, pick_most_severe_validity
 
 EVIDENCE_MAX = 5

@@ -62,7 +62,7 @@ from splitbrain.checkers.versions._versions import (
     infer_versions,
 )
 from splitbrain.harness.history import OK, History
-from splitbrain.harness.terminal import inflect
+from splitbrain.harness.support.terminal import inflect
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, pick_most_severe_validity
 
 if TYPE_CHECKING:

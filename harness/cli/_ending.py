@@ -20,8 +20,8 @@ from splitbrain.harness.store.run_directory import CRASH_IMAGE
 from splitbrain.harness.workers.interrupts import describe_stop
 
 if TYPE_CHECKING:
-    from splitbrain.harness.campaigns.index.listing import ListedFailure
-    from splitbrain.harness.campaigns.index.view import NightView
+    from splitbrain.harness.reading.index.listing import ListedFailure
+    from splitbrain.harness.reading.index.view import NightView
 
 
 class EarlyEnd(NamedTuple):
@@ -79,9 +79,9 @@ def conclude(
     end: EarlyEnd | None,
 ) -> int:
     """Print the night's outcome and its reason, fill in the output of `--json`, and return the exit code."""
-    from splitbrain.harness.campaigns.index.reasons import format_outcome_line
-    from splitbrain.harness.campaigns.index.view import list_unrecorded_runs
-    from splitbrain.harness.judge.nights import judge_night
+    from splitbrain.harness.reading.index.reasons import format_outcome_line
+    from splitbrain.harness.reading.index.view import list_unrecorded_runs
+    from splitbrain.harness.reading.judge.nights import judge_night
 
     is_lone_hunt = writer.record.hunt is not None
     records = [record.hide_secrets() for record in (writer.record, *read_hunts(writer.folder))]
@@ -118,8 +118,8 @@ def list_trust_flags(view: NightView, failure: ListedFailure) -> list[str]:
 
 def read_night_view(root: Path, folder: Path) -> NightView | None:
     """Return what the index knows of a night, or None if the store cannot be read."""
-    from splitbrain.harness.campaigns.index.nights import read_store
-    from splitbrain.harness.campaigns.index.view import build_night_view
+    from splitbrain.harness.reading.index.nights import read_store
+    from splitbrain.harness.reading.index.view import build_night_view
 
     with suppress(StoreError, OSError):  # updating the index has reported it, and the exit code must survive
         return build_night_view(read_store(root), folder.name)

@@ -40,20 +40,20 @@ from splitbrain.harness.cli._output import (
     print_error,
     print_line,
 )
-from splitbrain.harness.confirmation import RerunsCannotStart
 from splitbrain.harness.execution.pool import ExperimentPool, Observation, is_disk_full
 from splitbrain.harness.history import BrokenHistory
-from splitbrain.harness.kept import DIRECTORY, FILE
-from splitbrain.harness.kept.entries import RUNS_MAX, KeptFailure, Route, load_entries
-from splitbrain.harness.kept.extent import describe_extent
-from splitbrain.harness.kept.matching import match_run
-from splitbrain.harness.kept.needs import format_needs
 from splitbrain.harness.limits import LimitExceeded
 from splitbrain.harness.options import WrongOption
+from splitbrain.harness.reading.confirmation import RerunsCannotStart
+from splitbrain.harness.reading.kept import DIRECTORY, FILE
+from splitbrain.harness.reading.kept.entries import RUNS_MAX, KeptFailure, Route, load_entries
+from splitbrain.harness.reading.kept.extent import describe_extent
+from splitbrain.harness.reading.kept.matching import match_run
+from splitbrain.harness.reading.kept.needs import format_needs
 from splitbrain.harness.records.failure_kinds import format_title
-from splitbrain.harness.secrecy import note_secrets
 from splitbrain.harness.store import redaction
-from splitbrain.harness.terminal import pluralize
+from splitbrain.harness.support.secrecy import note_secrets
+from splitbrain.harness.support.terminal import pluralize
 from splitbrain.harness.trust import search_path
 
 _SECONDS_PER_RUN = 10

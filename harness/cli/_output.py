@@ -4,7 +4,7 @@ import codecs
 import io
 import sys
 
-from splitbrain.harness.terminal import make_printable
+from splitbrain.harness.support.terminal import make_printable
 
 USAGE_ERROR = 64
 BROKEN_INPUT = 65

@@ -23,7 +23,7 @@ from splitbrain.harness.campaigns.shrinking.steps import get_script
 from splitbrain.harness.cli._output import print_error, print_lines
 from splitbrain.harness.faults.timeline import list_effective_faults
 from splitbrain.harness.history import History
-from splitbrain.harness.report.story import read_terminal_lines
+from splitbrain.harness.reading.report.story import read_terminal_lines
 from splitbrain.harness.scenarios.replay import replay
 from splitbrain.harness.scenarios.scenario import Scenario
 from splitbrain.harness.store import paths, repeats

@@ -23,7 +23,7 @@ from splitbrain.harness.cli._output import (
 )
 from splitbrain.harness.cli._trust import add_trust_option
 from splitbrain.harness.history import BrokenHistory, History, arguments, edn, files, formats
-from splitbrain.harness.secrecy import Secrets, process
+from splitbrain.harness.support.secrecy import Secrets, process
 
 if TYPE_CHECKING:
     from splitbrain.harness.store import Outcome, Results
@@ -176,7 +176,7 @@ def _format_service_lines(history: Path, results: Results) -> list[str]:
     """Return the lines on a stored run's outages."""
     if (directory := _find_run_directory(history)) is None:
         return []
-    from splitbrain.harness.report.overview import read_service_lines  # slow to import
+    from splitbrain.harness.reading.report.overview import read_service_lines  # slow to import
 
     return read_service_lines(directory, results)
 
@@ -185,7 +185,7 @@ def _format_response_lines(history: Path, results: Results) -> list[str]:
     """Return the summary of a stored run's responses. A history alone has none."""
     if (directory := _find_run_directory(history)) is None:
         return []
-    from splitbrain.harness.report.responses import format_response_lines  # slow to import
+    from splitbrain.harness.reading.report.responses import format_response_lines  # slow to import
 
     return format_response_lines(directory, results)
 
@@ -198,8 +198,8 @@ def _allow_imports_near(history: Path) -> AbstractContextManager[None]:
 
 def _list_input_errors() -> tuple[type[Exception], ...]:
     """Return the exceptions that mean broken input. They are imported only after an error, to save time."""
+    from splitbrain.harness.reading.report.embedded_run import NoEmbeddedRun
     from splitbrain.harness.registry import UnknownName
-    from splitbrain.harness.report.embedded_run import NoEmbeddedRun
     from splitbrain.harness.store import StoreError
     from splitbrain.harness.trust import TrustRequired
     from splitbrain.nemesis import NemesisError
@@ -348,7 +348,7 @@ def _run_checkers_on_path(path: Path, options: argparse.Namespace) -> _Checked:
     """Check the run directory, history file or HTML report at `path`."""
     if path.suffix.lower() not in (".html", ".htm") or path.is_dir():
         return _check_run_or_history(path, options)
-    from splitbrain.harness.report import embedded_run
+    from splitbrain.harness.reading.report import embedded_run
 
     with tempfile.TemporaryDirectory() as directory:
         embedded_run.unpack_run_files(path, Path(directory))
@@ -423,11 +423,12 @@ def _check_stored_run(path: Path, history: History, *, untrusted: bool, own_code
     """Check a run's history with the run's own checkers. Write verdicts.json if a kill prevented that."""
     from splitbrain.harness import store
     from splitbrain.harness.assembly import build_checkers
-    from splitbrain.harness.campaigns import index
     from splitbrain.harness.execution.recheck import load_stored_test
-    from splitbrain.harness.results import write_results_and_report
+    from splitbrain.harness.reading import index
+    from splitbrain.harness.reading.harms.findings import add_harms
+    from splitbrain.harness.reading.results import write_results_and_report
     from splitbrain.harness.run.checking import check_history_and_decide_outcome, copy_run_observations
-    from splitbrain.harness.run.harms import add_harms
+    from splitbrain.harness.run.harm_watch import build_harm_context
     from splitbrain.harness.run.problems import Problem
     from splitbrain.harness.run.speed import list_speed_problems
     from splitbrain.harness.store import file_locks
@@ -443,7 +444,7 @@ def _check_stored_run(path: Path, history: History, *, untrusted: bool, own_code
     except FileNotFoundError:
         problems: list[Problem | store.ProblemRecord] = [*list_unfinished_problems(path), *faster]
         results = check_history_and_decide_outcome(history, checkers, problems, safety_only)
-        results = add_harms(results, history, test, path)
+        results = add_harms(results, history, build_harm_context(test), path)
         if file_locks.is_held(path / store.LOCK):  # the run goes on, and will write its own results
             return _Checked(results)
         results = write_results_and_report(path, results)
@@ -453,7 +454,7 @@ def _check_stored_run(path: Path, history: History, *, untrusted: bool, own_code
     problems = [*earlier.problems, *earlier.tolerated, *faster]
     results = check_history_and_decide_outcome(history, checkers, problems, safety_only)
     copy_run_observations(earlier, results)
-    return _Checked(add_harms(results, history, test, path), stored=earlier)
+    return _Checked(add_harms(results, history, build_harm_context(test), path), stored=earlier)
 
 
 # --- splitbrain export ---------------------------------------------------------------------------------

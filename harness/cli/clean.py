@@ -90,7 +90,7 @@ def _run_clean(options: argparse.Namespace) -> int:
 
 
 def _clean_store(options: argparse.Namespace) -> int:
-    from splitbrain.harness.campaigns.index.cleaning import StoreCleaner
+    from splitbrain.harness.reading.index.cleaning import StoreCleaner
 
     cleaner = StoreCleaner(options.store, print_line, spares_evidence=not options.all)
     if options.keep is not None or options.max_size is None:
@@ -115,7 +115,7 @@ def _clean_store(options: argparse.Namespace) -> int:
 
 
 def _drop_links_to_deleted_runs(root: Path) -> None:
-    from splitbrain.harness.campaigns import index
+    from splitbrain.harness.reading import index
 
     if index.exists(root):
         index.update_or_print_error(root, sys.stderr, again=True)

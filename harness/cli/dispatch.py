@@ -34,9 +34,9 @@ from splitbrain.harness.cli._output import (
     print_line,
     print_lines,
 )
-from splitbrain.harness.kernels.startup import tune_process_for_checking
 from splitbrain.harness.limits import InvalidSetting, override_limits
-from splitbrain.harness.terminal import make_printable
+from splitbrain.harness.support.kernels.startup import tune_process_for_checking
+from splitbrain.harness.support.terminal import make_printable
 from splitbrain.harness.workers.interrupts import stop_on_sigterm
 
 _BISECT_ABORT = 128
@@ -142,9 +142,9 @@ def _run_command(name: str, options: argparse.Namespace) -> int:
 def _report_error(name: str, error: Exception, options: argparse.Namespace) -> int:
     """Print the error that ended a command, and return the exit code. Only now are its types imported."""
     from splitbrain.harness.campaigns.night.plan import PlanError
-    from splitbrain.harness.confirmation import RerunsCannotStart
     from splitbrain.harness.faults.plan import NemesisError
     from splitbrain.harness.options import WrongOption, fault_plans, read_options
+    from splitbrain.harness.reading.confirmation import RerunsCannotStart
     from splitbrain.harness.registry import UnknownName
     from splitbrain.harness.scenarios.model import BrokenScenario
     from splitbrain.harness.store import StoreError

@@ -7,13 +7,14 @@ import argparse
 from collections.abc import Mapping
 from typing import Any
 
-from splitbrain.harness import registry, remedies
+from splitbrain.harness import registry
 from splitbrain.harness.assembly import probe_world_capabilities
 from splitbrain.harness.cli._output import print_line, print_lines
 from splitbrain.harness.cli.machine_output import add_json_option
 from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
 from splitbrain.harness.records.spec import generate_node_names
+from splitbrain.harness.support import remedies
 from splitbrain.harness.systems import Options
 from splitbrain.harness.worlds import ConfigurableWorld, SetupError, World
 from splitbrain.harness.worlds.catalogue import get_world_traits

@@ -7,7 +7,7 @@ import sys
 from typing import Any
 
 from splitbrain.harness.options import add_limit_option
-from splitbrain.harness.terminal import make_lines_printable
+from splitbrain.harness.support.terminal import make_lines_printable
 
 _BROKEN_INPUT = 65
 

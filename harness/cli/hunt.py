@@ -169,7 +169,7 @@ def _run_hunt(
 
 def _print_summary(writer: NightRecordWriter, root: Path, *, has_ended_early: bool, is_verbose: bool) -> None:
     from splitbrain.harness.campaigns.hunt import session
-    from splitbrain.harness.campaigns.index.hunt import summarize
+    from splitbrain.harness.reading.index.hunt import summarize
 
     summary = summarize(writer.record)
     if not has_ended_early or summary.conclusive_trial_count or summary.ended_waits:

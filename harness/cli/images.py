@@ -13,7 +13,6 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from splitbrain.harness import store
-from splitbrain.harness.campaigns import index
 from splitbrain.harness.campaigns.keeping.images import ImageExperiment
 from splitbrain.harness.campaigns.night.trial import delete_node_data
 from splitbrain.harness.cli import scripts
@@ -28,9 +27,10 @@ from splitbrain.harness.faults.kinds.narration import Narration
 from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import History
 from splitbrain.harness.options import WrongOption
+from splitbrain.harness.reading import index
+from splitbrain.harness.reading.results import write_results_and_report
 from splitbrain.harness.records import formats
 from splitbrain.harness.records.failure_kinds import format_title
-from splitbrain.harness.results import write_results_and_report
 from splitbrain.harness.run.checking import pick_most_severe_outcome
 from splitbrain.harness.store import Results, marking, redaction
 from splitbrain.harness.store.errors import UnwritableStore

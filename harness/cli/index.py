@@ -71,7 +71,7 @@ def require_directory(path: Path) -> None:
 
 
 def _rebuild_index(options: argparse.Namespace) -> int:
-    from splitbrain.harness.campaigns import index
+    from splitbrain.harness.reading import index
 
     if location.is_unused_alternative(options.store):
         with suppress(OSError):  # the next line reports it
@@ -86,7 +86,7 @@ def _rebuild_index(options: argparse.Namespace) -> int:
 
 
 def _run_serve(options: argparse.Namespace) -> int:
-    from splitbrain.harness.campaigns.index.serve import StoreServer
+    from splitbrain.harness.reading.index.serve import StoreServer
 
     require_directory(options.store)
     try:
@@ -105,8 +105,8 @@ def _run_serve(options: argparse.Namespace) -> int:
 
 
 def _run_compare(options: argparse.Namespace) -> int:
-    from splitbrain.harness.campaigns.index import nights
-    from splitbrain.harness.campaigns.index.compare import (
+    from splitbrain.harness.reading.index import nights
+    from splitbrain.harness.reading.index.compare import (
         UnknownRunSelection,
         format_differences,
         select_runs_to_compare,

@@ -67,13 +67,13 @@ from contextlib import contextmanager, nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from splitbrain.harness.secrecy import Secrets, hide_in_streams, hide_recent_secrets
+from splitbrain.harness.support.secrecy import Secrets, hide_in_streams, hide_recent_secrets
 
 if TYPE_CHECKING:
-    from splitbrain.harness.campaigns.index.checklist import ChecklistTable
-    from splitbrain.harness.campaigns.index.listing import ListedFailure, Sighting
-    from splitbrain.harness.campaigns.index.view import NightView
-    from splitbrain.harness.judge.nights import NightJudgement
+    from splitbrain.harness.reading.index.checklist import ChecklistTable
+    from splitbrain.harness.reading.index.listing import ListedFailure, Sighting
+    from splitbrain.harness.reading.index.view import NightView
+    from splitbrain.harness.reading.judge.nights import NightJudgement
     from splitbrain.harness.store import Results
     from splitbrain.harness.store.night import NightRecord
 
@@ -172,7 +172,7 @@ def add_failures(
     document: Document, view: NightView, list_flags: Callable[[ListedFailure], list[str]]
 ) -> None:
     """Add the problems of the night or hunt that has just run, and what it has shown of the kept failures."""
-    from splitbrain.harness.campaigns.index.kept_notes import has_stopped_failing
+    from splitbrain.harness.reading.index.kept_notes import has_stopped_failing
 
     root = view.store.root
 
@@ -207,7 +207,7 @@ def add_failures(
 
 def add_judgement(document: Document, judgement: NightJudgement, root: Path, *, is_lone_hunt: bool) -> None:
     """Add the outcome of the night or hunt that has just run, and its reasons."""
-    from splitbrain.harness.campaigns.index.reasons import describe_reason
+    from splitbrain.harness.reading.index.reasons import describe_reason
 
     document["outcome"] = judgement.outcome
     document["reasons"] = [
@@ -240,11 +240,11 @@ def add_night(document: Document, record: NightRecord, root: Path) -> None:
     """Add the runs of a night or a hunt, and its entries that did not run."""
     from dataclasses import replace
 
-    from splitbrain.harness.campaigns.index.hunt import summarize
-    from splitbrain.harness.campaigns.index.hunt_doubts import explain_missing_verdict
-    from splitbrain.harness.campaigns.index.remarks import list_findings
-    from splitbrain.harness.judge.nights import judge_night
     from splitbrain.harness.options.stored import suggest_trust_flag
+    from splitbrain.harness.reading.index.hunt import summarize
+    from splitbrain.harness.reading.index.hunt_doubts import explain_missing_verdict
+    from splitbrain.harness.reading.index.remarks import list_findings
+    from splitbrain.harness.reading.judge.nights import judge_night
     from splitbrain.harness.store.upgrade.failure_names import get_symptom_name
 
     document["index"] = str(root / "index.html")

@@ -1,7 +1,7 @@
 """`splitbrain night`: runs a plan, or resumes an interrupted night.
 
-The exit code is that of `splitbrain check` for the outcome of `harness.judge.nights`, or 130 after Ctrl-C.
-docs/how-to/nightly.md lists the codes.
+The exit code is that of `splitbrain check` for the outcome of `harness.reading.judge.nights`, or 130 after
+Ctrl-C. docs/how-to/nightly.md lists the codes.
 """
 
 from __future__ import annotations
@@ -43,8 +43,8 @@ from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.world import WorldWithWarnings
 
 if TYPE_CHECKING:
-    from splitbrain.harness.campaigns.index.view import NightView
     from splitbrain.harness.campaigns.night.scheduler import Scheduler
+    from splitbrain.harness.reading.index.view import NightView
     from splitbrain.harness.workers.pool import WorkerPool
 
 
@@ -254,7 +254,7 @@ def _check_night_is_trusted(writer: NightRecordWriter) -> None:
 def _run_night(
     scheduler: Scheduler, writer: NightRecordWriter, root: Path, run_hunts: Callable[[], None]
 ) -> None:
-    from splitbrain.harness.terminal import pluralize
+    from splitbrain.harness.support.terminal import pluralize
 
     entries = scheduler.record.entries
     planned = f"{pluralize(len(entries), 'run')} planned" if entries else "Only hunts planned"
@@ -267,7 +267,7 @@ def _run_night(
 
 
 def _print_summary(view: NightView, folder: Path, *, is_verbose: bool) -> None:
-    from splitbrain.harness.campaigns.index.night_summary import format_night_summary
+    from splitbrain.harness.reading.index.night_summary import format_night_summary
 
     summary = format_night_summary(view, partial(list_trust_flags, view), is_verbose=is_verbose)
     for line in ["", *summary, "", f"Index: {folder / 'index.html'}"]:
@@ -276,8 +276,8 @@ def _print_summary(view: NightView, folder: Path, *, is_verbose: bool) -> None:
 
 def format_entry_outcome(entry: EntryRecord) -> str:
     """Format a plan entry's outcome as one line. If the entry has no outcome, give the reason instead."""
-    from splitbrain.harness.campaigns.index.hunt import format_standings
-    from splitbrain.harness.report.formatting import OUTCOME_NAMES
+    from splitbrain.harness.reading.index.hunt import format_standings
+    from splitbrain.harness.reading.report.formatting import OUTCOME_NAMES
 
     if entry.state != "done" or entry.outcome is None:
         return f"{entry.state}: {_format_entry_name(entry)}: {entry.reason}"

@@ -12,10 +12,10 @@ from splitbrain.harness.campaigns.keeping.bisection import open_entry_of_bisecti
 from splitbrain.harness.campaigns.keeping.proving import Proof, ProofOptions, Result, prove_route
 from splitbrain.harness.cli import scripts
 from splitbrain.harness.cli._output import print_line, print_lines
-from splitbrain.harness.kept import DIRECTORY, FILE
-from splitbrain.harness.kept.entries import KeptFailure, Route, read_entries, read_entry
-from splitbrain.harness.kept.proof import BISECT_ERROR, FIX_ERROR
 from splitbrain.harness.options import WrongOption
+from splitbrain.harness.reading.kept import DIRECTORY, FILE
+from splitbrain.harness.reading.kept.entries import KeptFailure, Route, read_entries, read_entry
+from splitbrain.harness.reading.kept.proof import BISECT_ERROR, FIX_ERROR
 from splitbrain.harness.store import EXIT_CODES
 
 _BISECT_CODES: Mapping[Result, int] = {"gone": 0, "returned": 1}

@@ -22,8 +22,6 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.harness import store
-from splitbrain.harness.campaigns import index
-from splitbrain.harness.campaigns.index.failures import format_duration
 from splitbrain.harness.campaigns.keeping.changes import apply_agent_and_settings as apply_agent_and_settings
 from splitbrain.harness.campaigns.night.plan import PlanError, parse_duration
 from splitbrain.harness.campaigns.night.trial import delete_node_data
@@ -47,23 +45,24 @@ from splitbrain.harness.campaigns.shrinking.search import Search
 from splitbrain.harness.campaigns.shrinking.steps import copy_with_counts, copy_with_steps, get_script
 from splitbrain.harness.cli import _repeats
 from splitbrain.harness.cli._output import INTERRUPTED, print_error, print_lines
-from splitbrain.harness.confirmation import RerunsCannotStart
 from splitbrain.harness.execution import MissingDependency, find_missing_run_dependency
 from splitbrain.harness.execution.pool import ExperimentPool, Observation
 from splitbrain.harness.faults.operations import SCRIPT
 from splitbrain.harness.history import History
 from splitbrain.harness.options import WrongOption
 from splitbrain.harness.portable import read_runnable_record
+from splitbrain.harness.reading import index
+from splitbrain.harness.reading.confirmation import RerunsCannotStart
+from splitbrain.harness.reading.index.failures import format_duration
+from splitbrain.harness.reading.report.embedded_run import is_restored
+from splitbrain.harness.reading.report.responses import format_response_lines
+from splitbrain.harness.reading.results import write_results_and_report
 from splitbrain.harness.records.failure_kinds import format_title
 from splitbrain.harness.records.run import FailureRecord
 from splitbrain.harness.records.spec import BaseSpec
-from splitbrain.harness.report.embedded_run import is_restored
-from splitbrain.harness.report.responses import format_response_lines
-from splitbrain.harness.results import write_results_and_report
 from splitbrain.harness.run.checking import pick_most_severe_outcome
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.scenarios.scenario import Scenario
-from splitbrain.harness.secrecy import note_secrets
 from splitbrain.harness.store import marking, night, ownership, paths, redaction
 from splitbrain.harness.store.failures import list_all_failures
 from splitbrain.harness.store.signatures import list_keys
@@ -72,7 +71,8 @@ from splitbrain.harness.store.upgrade.failure_names import (
     map_symptom_names,
     translate_name,
 )
-from splitbrain.harness.terminal import pluralize
+from splitbrain.harness.support.secrecy import note_secrets
+from splitbrain.harness.support.terminal import pluralize
 from splitbrain.harness.trust import search_path
 from splitbrain.harness.verdict import LATE
 from splitbrain.harness.worlds.catalogue import get_world_traits

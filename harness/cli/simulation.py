@@ -48,7 +48,7 @@ from splitbrain.harness.options import (
 )
 from splitbrain.harness.options.numbers import parse_count, parse_seconds, validate_shell_command
 from splitbrain.harness.store import EXIT_CODES, StoreError
-from splitbrain.harness.terminal import make_printable
+from splitbrain.harness.support.terminal import make_printable
 from splitbrain.harness.trust import search_path
 from splitbrain.harness.workers.interrupts import describe_stop
 from splitbrain.harness.worlds.catalogue import get_world_traits
@@ -387,12 +387,12 @@ def _report_coverage(tally: SweepTotals, directory: Path) -> bool:
 
 
 def _run_replay(options: argparse.Namespace) -> int:
-    from splitbrain.harness.campaigns import index
     from splitbrain.harness.cli import images, proofs, scripts
     from splitbrain.harness.crash_images.image import is_image_file
-    from splitbrain.harness.report.overview import read_service_lines
-    from splitbrain.harness.report.responses import format_response_lines
-    from splitbrain.harness.report.story import TERMINAL_LINES_MAX, read_terminal_lines
+    from splitbrain.harness.reading import index
+    from splitbrain.harness.reading.report.overview import read_service_lines
+    from splitbrain.harness.reading.report.responses import format_response_lines
+    from splitbrain.harness.reading.report.story import TERMINAL_LINES_MAX, read_terminal_lines
     from splitbrain.harness.run.recorder import UnwritableHistory
     from splitbrain.harness.scenarios import formatting
     from splitbrain.harness.scenarios.replay import replay

@@ -159,8 +159,8 @@ def _run_survey_row(row: SurveyRow, runs: int, root: Path) -> None:
 
     If the row expects an anomaly, stop as soon as a run shows it. Raises KeyboardInterrupt.
     """
-    from splitbrain.harness.campaigns import index
     from splitbrain.harness.execution import Destination, MissingDependency, TestSupervisor, run_in_store
+    from splitbrain.harness.reading import index
     from splitbrain.harness.runner import Run
 
     for seed in range(1, runs + 1):

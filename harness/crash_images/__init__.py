@@ -27,7 +27,7 @@ aimed_crashes   the live faults that confirm a failure which an image alone cann
 Each node's disk appends its changes to a journal (`harness.worlds.disk.journal`), from which a job rebuilds
 the files (`harness.worlds.disk.rebuild`). A thorough check is a `run_and_check` whose test has a
 `Resumption`: the nodes' files and the history so far, in place of a set-up. `harness.run.continuation` lets
-its workload go on, and `harness.judge.resumed` has the rules for its outcome. A reduction tries only the
-states that `harness.worlds.disk.writeback` allows. `harness.execution.images` puts a failed image in the
+its workload go on, and `harness.reading.judge.resumed` has the rules for its outcome. A reduction tries only
+the states that `harness.worlds.disk.writeback` allows. `harness.execution.images` puts a failed image in the
 place of the recorded run, so all later code sees an ordinary failure.
 """

@@ -20,7 +20,7 @@ from splitbrain.harness.crash_images.points import Point
 from splitbrain.harness.crash_images.recording import Recording
 from splitbrain.harness.crash_images.second_crashes import list_second_points
 from splitbrain.harness.errors import describe_exception
-from splitbrain.harness.judge.refusals import REFUSED_CALL
+from splitbrain.harness.reading.judge.refusals import REFUSED_CALL
 from splitbrain.harness.store.unfinished import remove_scratch_files
 from splitbrain.harness.workers.pool import Job
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from splitbrain.harness import assembly
 from splitbrain.harness.crash_images.jobs import ImageJob, preload_modules
 from splitbrain.harness.history import History
-from splitbrain.harness.kernels import dispatch
+from splitbrain.harness.support.kernels import dispatch
 from splitbrain.harness.worlds.netns.cluster import start_hub_server
 
 _SAMPLE_EVENTS = 400

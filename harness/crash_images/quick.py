@@ -30,7 +30,7 @@ from splitbrain.harness.log_errors.traces import remove_variable_words
 from splitbrain.harness.records.log_patterns import LogPatterns
 from splitbrain.harness.run.loop import configure_world
 from splitbrain.harness.run.secret_sources import SecretCollector
-from splitbrain.harness.secrecy import Secrets, process
+from splitbrain.harness.support.secrecy import Secrets, process
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.test import Test
 from splitbrain.harness.worlds import SetupError

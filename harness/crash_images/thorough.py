@@ -37,7 +37,7 @@ from splitbrain.harness.faults.plan import FaultPlan, PlannedFault, Trigger
 from splitbrain.harness.faults.plan_text import format_plan
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.history.op import decode_lines
-from splitbrain.harness.judge.resumed import UNJUDGED
+from splitbrain.harness.reading.judge.resumed import UNJUDGED
 from splitbrain.harness.run.continuation import Continuation
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.phases import pace_clients

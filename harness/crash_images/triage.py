@@ -36,7 +36,6 @@ from pathlib import Path
 from typing import Literal, NamedTuple
 
 from splitbrain.harness import store
-from splitbrain.harness.confirmation import Repetition, RerunResult, judge_rerun
 from splitbrain.harness.crash_images import thorough
 from splitbrain.harness.crash_images.mapped_pages import GUESSES, Guess
 from splitbrain.harness.crash_images.points import NodeLoss, Point
@@ -44,12 +43,13 @@ from splitbrain.harness.crash_images.recording import NoImages, Recording
 from splitbrain.harness.crash_images.reduction import Reduction
 from splitbrain.harness.crash_images.signs import Signs
 from splitbrain.harness.faults.kinds import KILL
-from splitbrain.harness.judge.doubts import has_missed_time_bound
-from splitbrain.harness.judge.images import is_portability_required
-from splitbrain.harness.judge.losses import count_losses, is_far_larger, list_lost_writes
-from splitbrain.harness.judge.resumed import UNREAD
-from splitbrain.harness.judge.third_party import report_findings
 from splitbrain.harness.log_errors.record import LoggedError
+from splitbrain.harness.reading.confirmation import Repetition, RerunResult, judge_rerun
+from splitbrain.harness.reading.judge.doubts import has_missed_time_bound
+from splitbrain.harness.reading.judge.images import is_portability_required
+from splitbrain.harness.reading.judge.losses import count_losses, is_far_larger, list_lost_writes
+from splitbrain.harness.reading.judge.resumed import UNREAD
+from splitbrain.harness.reading.judge.third_party import report_findings
 from splitbrain.harness.records.failure_kinds import LOST_WRITE, format_title, get_kind
 from splitbrain.harness.records.standings import Standing
 from splitbrain.harness.store import Results

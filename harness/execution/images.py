@@ -32,15 +32,14 @@ from splitbrain.harness.execution.supervisors import ImageOrigin, TerminalSuperv
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES, DEFAULT_SECONDS
 from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import History
-from splitbrain.harness.judge.images import note_portability_finding
-from splitbrain.harness.judge.judgement import amend_results
-from splitbrain.harness.kernels import dispatch
 from splitbrain.harness.portable import read_runnable_record
+from splitbrain.harness.reading.judge.images import note_portability_finding
+from splitbrain.harness.reading.judge.judgement import amend_results
+from splitbrain.harness.reading.report.image_coverage import describe_image_coverage
+from splitbrain.harness.reading.results import write_results_and_report
 from splitbrain.harness.records.failure_kinds import format_title
 from splitbrain.harness.records.run import UNCONFIRMED
 from splitbrain.harness.records.standings import Standing
-from splitbrain.harness.report.image_coverage import describe_image_coverage
-from splitbrain.harness.results import write_results_and_report
 from splitbrain.harness.run.disk_limits import UNSEEN_SYNCS
 from splitbrain.harness.runner import CheckedRun
 from splitbrain.harness.store import (
@@ -56,7 +55,8 @@ from splitbrain.harness.store.run_directory import CRASH_IMAGE, LOCK, UNCONFIRME
 from splitbrain.harness.store.setup_record import SetupRecord
 from splitbrain.harness.store.signatures import list_keys, split_by_symptom
 from splitbrain.harness.store.unfinished import IMAGE_SCRATCH, build_unfinished_problem, remove_scratch_files
-from splitbrain.harness.terminal import make_printable, pluralize
+from splitbrain.harness.support.kernels import dispatch
+from splitbrain.harness.support.terminal import make_printable, pluralize
 from splitbrain.harness.verdict import Verdict
 from splitbrain.harness.workers import capacity
 from splitbrain.harness.workers.expectation import is_worker

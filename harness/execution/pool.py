@@ -14,27 +14,27 @@ from pathlib import Path
 from typing import NamedTuple, Protocol
 
 from splitbrain.harness import assembly, registry, store
-from splitbrain.harness.confirmation import RerunResult, RerunsCannotStart, judge_rerun
 from splitbrain.harness.crash_images.recording import NoImages
 from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.execution.run import MissingDependency
 from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.history import History
-from splitbrain.harness.kept.extent import Loss
-from splitbrain.harness.kept.needs import (
+from splitbrain.harness.reading.confirmation import RerunResult, RerunsCannotStart, judge_rerun
+from splitbrain.harness.reading.kept.extent import Loss
+from splitbrain.harness.reading.kept.needs import (
     are_needs_met,
     list_fault_labels,
     list_labels_before,
 )
-from splitbrain.harness.kept.sightings import find_doubt, locate_losses
+from splitbrain.harness.reading.kept.sightings import find_doubt, locate_losses
 from splitbrain.harness.records.run import Outcome
 from splitbrain.harness.run.recorder import UnwritableHistory
 from splitbrain.harness.scenarios.scenario import Scenario
-from splitbrain.harness.secrecy import hide_recent_secrets
 from splitbrain.harness.store import Results, paths
 from splitbrain.harness.store.errors import format_error_without_store_hint
 from splitbrain.harness.store.signatures import list_keys, list_red_failures
 from splitbrain.harness.store.upgrade.failure_names import list_renamed_keys
+from splitbrain.harness.support.secrecy import hide_recent_secrets
 from splitbrain.harness.workers.local import LocalPool
 from splitbrain.harness.workers.pool import Job, JobGroup
 

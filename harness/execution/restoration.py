@@ -26,8 +26,8 @@ from tempfile import TemporaryDirectory
 
 from splitbrain.harness import limits
 from splitbrain.harness.history import BrokenHistory
-from splitbrain.harness.report import embedded_run
-from splitbrain.harness.report.embedded_run import REPORT, RESTORED, is_restored
+from splitbrain.harness.reading.report import embedded_run
+from splitbrain.harness.reading.report.embedded_run import REPORT, RESTORED, is_restored
 from splitbrain.harness.store import (
     ADAPTER,
     WORKLOAD,
@@ -39,7 +39,7 @@ from splitbrain.harness.store import (
     repeats,
 )
 from splitbrain.harness.store.run_directory import CRASH_IMAGE
-from splitbrain.harness.terminal import make_printable
+from splitbrain.harness.support.terminal import make_printable
 
 _RUN_PATH = re.compile(r"(?:.*/)?(?P<run>[^/]+/\d{8}T\d{6}(?:-\d+)?)(?:/(?P<file>.*))?")
 

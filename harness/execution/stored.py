@@ -22,7 +22,7 @@ from splitbrain.harness.execution.run import (
 from splitbrain.harness.execution.supervisors import TerminalSupervisor
 from splitbrain.harness.faults.operations import SCRIPT
 from splitbrain.harness.history import History
-from splitbrain.harness.results import write_results_and_report
+from splitbrain.harness.reading.results import write_results_and_report
 from splitbrain.harness.run.checking import needs_rerun_at_normal_speed
 from splitbrain.harness.runner import CheckedRun, Run, run_and_check, write_record
 from splitbrain.harness.store import Results, paths
@@ -113,7 +113,7 @@ def run_once_in_store(
 
 def _print_what_was_missing(directory: Path, supervisor: TerminalSupervisor) -> None:
     """Print the outages and the missing work of a run that a second Ctrl-C has left without a verdict."""
-    from splitbrain.harness.report.overview import read_service_lines
+    from splitbrain.harness.reading.report.overview import read_service_lines
 
     if lines := read_service_lines(directory, None):
         supervisor.terminal.write("\n".join([*lines, f"The run's files are kept in {directory}\n"]))

@@ -19,9 +19,9 @@ from splitbrain.harness.run.compilation_progress import show_compilation_progres
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.progress import ProgressDisplay
 from splitbrain.harness.runner import Run, Supervisor, Watchers
-from splitbrain.harness.secrecy import HidingStream
 from splitbrain.harness.store import Results, TestRecord
-from splitbrain.harness.terminal import make_printable
+from splitbrain.harness.support.secrecy import HidingStream
+from splitbrain.harness.support.terminal import make_printable
 from splitbrain.harness.test import get_online_checkers
 from splitbrain.harness.workers.dask_counts import SharedCounts
 from splitbrain.harness.worlds import Cluster, ConfigurableWorld

@@ -3,8 +3,8 @@
 Theory of operation
 -------------------
 A separate process at the lowest priority does short runs in memory and checks them. The kernels that this
-compiles are cached (`harness.kernels.cache`). A marker file in the cache records each finished workload, so
-the work is done once for each state of the sources.
+compiles are cached (`harness.support.kernels.cache`). A marker file in the cache records each finished
+workload, so the work is done once for each state of the sources.
 
 No trial waits for the process. It is killed when the hunt ends, and a trial compiles any kernel that is still
 missing. If its parent dies, its standard input closes, and it exits.
@@ -22,8 +22,8 @@ from contextlib import contextmanager, nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from splitbrain.harness.import_path import build_worker_environment
-from splitbrain.harness.kernels import deferred, dispatch, location
+from splitbrain.harness.support.import_path import build_worker_environment
+from splitbrain.harness.support.kernels import deferred, dispatch, location
 from splitbrain.harness.worlds.guarded import open_guarded_directory
 
 if TYPE_CHECKING:
@@ -135,7 +135,7 @@ def _warm_up_workload_checkers(workload: str) -> None:
     """
     from splitbrain.harness import registry, store
     from splitbrain.harness.assembly import build_test
-    from splitbrain.harness.results import write_results_and_report
+    from splitbrain.harness.reading.results import write_results_and_report
     from splitbrain.harness.runner import Run, Supervisor, run_and_check
 
     record = _build_sample_record(workload)

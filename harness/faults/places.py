@@ -18,7 +18,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from splitbrain.harness.secrecy import hide_recent_secrets
+from splitbrain.harness.support.secrecy import hide_recent_secrets
 
 _FILE = "places.jsonl"
 FORMAT = 1

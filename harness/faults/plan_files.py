@@ -8,7 +8,7 @@ from pathlib import Path
 from splitbrain.harness import limits
 from splitbrain.harness.faults.plan import FaultOption, FaultPlan, InvalidFault, NemesisError
 from splitbrain.harness.faults.plan_text import parse_plan, read_faults
-from splitbrain.harness.text_files import InvalidToml, UnsupportedEncoding, parse_toml, read_text
+from splitbrain.harness.support.text_files import InvalidToml, UnsupportedEncoding, parse_toml, read_text
 
 _TOKEN = re.compile(
     r"""(?P<header>^[ \t]*+\[\[.*?\]\])|(?P<quote>["']?)(?P<key>[\w-]++)(?P=quote)(?=[ \t]*+[=.])|[\w-]++|"""

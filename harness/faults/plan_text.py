@@ -16,7 +16,6 @@ from decimal import Decimal
 from difflib import get_close_matches
 from typing import Any, TypeVar
 
-from splitbrain.harness.durations import convert_to_seconds
 from splitbrain.harness.faults.kinds import KINDS, get_fault_kind
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
 from splitbrain.harness.faults.names import suggest_kind
@@ -34,6 +33,7 @@ from splitbrain.harness.faults.plan import (
     is_role_or_position,
 )
 from splitbrain.harness.faults.plan_rules import check_faults, check_images
+from splitbrain.harness.support.durations import convert_to_seconds
 
 KEYS = (
     *("kind", "name", "target", "variant", "between", "from", "to"),

@@ -13,8 +13,9 @@ from typing import IO
 
 import msgspec
 
-from splitbrain.harness import limits, text_files
+from splitbrain.harness import limits
 from splitbrain.harness.history import BrokenHistory
+from splitbrain.harness.support import text_files
 
 NAMES = (
     "history.jsonl",

@@ -52,8 +52,8 @@ from splitbrain.harness.history.records import ParsedRecords, ReadOptions, forma
 from splitbrain.harness.history.roles import ROLES
 from splitbrain.harness.history.stored import pause_garbage_collection
 from splitbrain.harness.history.writers import WRITERS, write_edn
-from splitbrain.harness.kernels.dispatch import get_interpreter_budget, put_off_parser
 from splitbrain.harness.limits import LimitExceeded
+from splitbrain.harness.support.kernels.dispatch import get_interpreter_budget, put_off_parser
 
 __all__ = [
     "WRITERS",

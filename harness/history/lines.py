@@ -23,7 +23,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.harness.history.columns import NEMESIS_CODE, NOTHING, OTHER, OTHER_PROCESS_CODE, PAIR, PLAIN
-from splitbrain.harness.kernels.dispatch import njit
+from splitbrain.harness.support.kernels.dispatch import njit
 
 Bytes = NDArray[np.uint8]
 

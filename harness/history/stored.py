@@ -36,8 +36,8 @@ from splitbrain.harness.history.op import (
     decode,
     decode_lines,
 )
-from splitbrain.harness.kernels.dispatch import put_off_parser
 from splitbrain.harness.limits import LimitExceeded
+from splitbrain.harness.support.kernels.dispatch import put_off_parser
 
 _SCAN_BYTES = 4 << 20
 """The file size from which the compiled scanner saves more time than it takes to load."""

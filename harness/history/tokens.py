@@ -13,7 +13,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.harness.history.cells import LIST, MAP
-from splitbrain.harness.kernels.dispatch import njit
+from splitbrain.harness.support.kernels.dispatch import njit
 
 JSON, EDN, CSV = range(3)
 FIELDS_MAX = 64

@@ -6,7 +6,7 @@ import re
 from collections.abc import Collection
 
 from splitbrain.harness.log_errors.severity import parse_level
-from splitbrain.harness.secrecy.process import hide_for_name
+from splitbrain.harness.support.secrecy.process import hide_for_name
 
 NAME_MAX = 120
 _TAGS_MAX = 5

@@ -33,8 +33,8 @@ from splitbrain.harness.log_errors.messages import NAME_MAX, mask_operands, remo
 from splitbrain.harness.log_errors.names import choose_frame, name_error, summarize_message
 from splitbrain.harness.log_errors.record import ErrorKind, LoggedError
 from splitbrain.harness.log_errors.severity import ROUTINE, parse_level
-from splitbrain.harness.secrecy.process import hide_for_name
-from splitbrain.harness.terminal import make_printable
+from splitbrain.harness.support.secrecy.process import hide_for_name
+from splitbrain.harness.support.terminal import make_printable
 
 _LINES_MAX = 1_500
 """The lines of one report that are read. The JVM prints up to 1,024 frames."""

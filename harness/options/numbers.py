@@ -7,7 +7,7 @@ import shlex
 from argparse import ArgumentTypeError
 from contextlib import suppress
 
-from splitbrain.harness.durations import convert_to_seconds
+from splitbrain.harness.support.durations import convert_to_seconds
 
 
 def parse_count(text: str) -> int:

@@ -26,10 +26,10 @@ from splitbrain.harness.options import (
 )
 from splitbrain.harness.options import limits as run_limits
 from splitbrain.harness.records.spec import BaseSpec
-from splitbrain.harness.secrecy import HIDDEN, note_public, note_secrets
 from splitbrain.harness.store.redaction import list_argument_secrets, redact_argument
+from splitbrain.harness.support.secrecy import HIDDEN, note_public, note_secrets
+from splitbrain.harness.support.terminal import make_printable
 from splitbrain.harness.systems import get_unknown_bug_error, get_unknown_setting_error, is_setting
-from splitbrain.harness.terminal import make_printable
 from splitbrain.harness.worlds import ConfigurableWorld, SetupError
 from splitbrain.harness.worlds.catalogue import find_world_of_system, get_world_traits
 from splitbrain.harness.worlds.endpoints import parse_endpoints

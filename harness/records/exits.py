@@ -1,4 +1,7 @@
-"""The facts about a node's exit that verdicts.json stores. `harness.judge.restarts` decides by them."""
+"""The facts about a node's exit that verdicts.json stores.
+
+`harness.reading.judge.restarts` decides by them.
+"""
 
 from __future__ import annotations
 

@@ -11,8 +11,6 @@ from typing import Literal, TypeVar
 
 import msgspec
 
-from splitbrain.harness.records.failure_kinds import format_title
-
 Status = Literal["new", "open", "back again"]
 CrossCheck = Literal["not needed", "not run", "no verdict", "passed", "failed"]
 """The result of a *cross-check*: the rerun of an open failure without the faults that it is known to need."""
@@ -64,7 +62,7 @@ class Standing(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Extent(msgspec.Struct, frozen=True):
-    """How far from its faults one route of a kept failure has lost writes (`harness.kept.extent`)."""
+    """How far from its faults one route of a kept failure has lost writes (`harness.reading.kept.extent`)."""
 
     needs: Needs
     before: float | None = None
@@ -110,12 +108,6 @@ class KeptRecord(msgspec.Struct, frozen=True, kw_only=True):
 def is_open(standings: Sequence[Standing]) -> bool:
     """Return whether a run has failed, and only with open failures."""
     return bool(standings) and all(standing.status == "open" for standing in standings)
-
-
-def describe_keys_beside_open(standings: Sequence[Standing]) -> str:
-    """Return the titles of the other failures of a run that has an open one, or else ""."""
-    titles = [format_title(standing.key) for standing in standings if standing.status != "open"]
-    return "; ".join(titles) if len(titles) < len(standings) else ""
 
 
 def count_outcome(

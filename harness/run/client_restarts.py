@@ -22,7 +22,7 @@ from collections import Counter
 from splitbrain.harness import generator as gen
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.history import Op
-from splitbrain.harness.judge.doubts import ENDED_BY_RESTART
+from splitbrain.harness.reading.judge.doubts import ENDED_BY_RESTART
 from splitbrain.harness.run.driver import PhaseDriver
 from splitbrain.harness.systems.described.system import DescribedSystem
 from splitbrain.harness.systems.support import client_program

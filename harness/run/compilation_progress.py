@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TextIO
 
-from splitbrain.harness.kernels.timing import COMPILATION
-from splitbrain.harness.terminal import make_printable
+from splitbrain.harness.support.kernels.timing import COMPILATION
+from splitbrain.harness.support.terminal import make_printable
 
 _POLL_SECONDS = 0.2
 _PLAIN_SECONDS = 5.0
@@ -57,6 +57,6 @@ def _report_until(over: threading.Event, name: str, file: TextIO) -> None:
 
 
 def _count_compiled_kernels() -> int:
-    from splitbrain.harness.kernels.cache import count_compiled_kernels
+    from splitbrain.harness.support.kernels.cache import count_compiled_kernels
 
     return count_compiled_kernels()

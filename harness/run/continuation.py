@@ -18,7 +18,7 @@ from splitbrain.harness.faults.kinds import MAINTENANCE
 from splitbrain.harness.generator import Generator, Operation
 from splitbrain.harness.generator.core import EXHAUSTED
 from splitbrain.harness.history import Op
-from splitbrain.harness.judge.resumed import UNJUDGED, UNJUDGED_OUTAGES
+from splitbrain.harness.reading.judge.resumed import UNJUDGED, UNJUDGED_OUTAGES
 from splitbrain.harness.run import final_phase
 from splitbrain.harness.run.driver import PhaseDriver
 from splitbrain.harness.run.evidence import may_be_unserved

@@ -1,4 +1,4 @@
-"""Notes how the services that others need have fared, for `harness.judge.third_party`.
+"""Notes how the services that others need have fared, for `harness.reading.judge.third_party`.
 
 Rules
 -----
@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from dataclasses import replace
 
-from splitbrain.harness.judge.third_party import BACK, DOWN
+from splitbrain.harness.reading.judge.third_party import BACK, DOWN
 from splitbrain.harness.run.problems import Problem, Problems
 from splitbrain.harness.systems.described.system import DescribedSystem
 from splitbrain.harness.test import Test

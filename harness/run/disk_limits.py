@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from splitbrain.harness.judge.refusals import REFUSED_CALL
+from splitbrain.harness.reading.judge.refusals import REFUSED_CALL
 from splitbrain.harness.run.problems import Problems
 from splitbrain.harness.worlds import Cluster, InjectionError
 from splitbrain.harness.worlds.cluster import ClusterWithDiskLimits, DiskLimits

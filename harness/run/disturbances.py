@@ -1,4 +1,6 @@
-"""Records what happened to a service's dependencies before its exit. `harness.judge.restarts` judges that.
+"""Records what happened to a service's dependencies before its exit.
+
+`harness.reading.judge.restarts` judges that.
 
 A dependency is disturbed by a fault on it or on a link to it, and by its own crash. A pause cuts a service
 off from all its dependencies. A fault that waits for a call disturbs nothing before it fires.
@@ -24,7 +26,7 @@ from splitbrain.harness.faults.timeline import (
 )
 from splitbrain.harness.history import NEMESIS, History, Op
 from splitbrain.harness.history.table import READS
-from splitbrain.harness.judge.restarts import STABLE_SECONDS
+from splitbrain.harness.reading.judge.restarts import STABLE_SECONDS
 from splitbrain.harness.worlds.signals import LinuxSignal
 
 _FATAL_SIGNALS = frozenset(

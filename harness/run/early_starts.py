@@ -1,6 +1,6 @@
 """Follows each restart, and starts a service again that has exited because it started without a dependency.
 
-`harness.judge.restarts` makes such exits a finding.
+`harness.reading.judge.restarts` makes such exits a finding.
 
 Rules
 -----
@@ -15,7 +15,7 @@ import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 
-from splitbrain.harness.judge.restarts import STABLE_SECONDS
+from splitbrain.harness.reading.judge.restarts import STABLE_SECONDS
 from splitbrain.harness.run.disturbances import Restart
 from splitbrain.harness.run.exits import CrashTracker, get_supervision, will_restart
 from splitbrain.harness.systems.clients import Indeterminate, Refused

@@ -24,7 +24,7 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.generator import Generator
 from splitbrain.harness.history import Op
-from splitbrain.harness.judge.restarts import (
+from splitbrain.harness.reading.judge.restarts import (
     MARGIN,
     STABLE_SECONDS,
     is_explained,

@@ -1,6 +1,7 @@
 """Reports processes that exited although no fault ended them, lost nodes, and errors in the logs.
 
-An exit's problem has the facts by which `harness.judge.restarts` decides whether a restart policy excuses it.
+An exit's problem has the facts by which `harness.reading.judge.restarts` decides whether a restart policy
+excuses it.
 """
 
 from __future__ import annotations
@@ -15,14 +16,14 @@ from msgspec.structs import replace
 from splitbrain.harness.faults.kinds import get_fault_kind
 from splitbrain.harness.faults.operations import is_fault_start, parse_fault_name
 from splitbrain.harness.history import NEMESIS, Op
-from splitbrain.harness.judge.restarts import (
+from splitbrain.harness.log_errors.causes import Cause, find_bugs, find_cause, hash_start_lines, read_start
+from splitbrain.harness.reading.judge.restarts import (
     EARLY_START,
     STABLE_SECONDS,
     is_explained,
     is_routine,
     judge_exit,
 )
-from splitbrain.harness.log_errors.causes import Cause, find_bugs, find_cause, hash_start_lines, read_start
 from splitbrain.harness.records.exits import ExitRecord
 from splitbrain.harness.records.log_patterns import LogPatterns
 from splitbrain.harness.run.disturbances import (
@@ -35,10 +36,10 @@ from splitbrain.harness.run.failed_stops import FailedStops
 from splitbrain.harness.run.logged_errors import LogScanner, open_log
 from splitbrain.harness.run.planned_exits import add_periods
 from splitbrain.harness.run.problems import Problems
-from splitbrain.harness.secrecy import Secrets
-from splitbrain.harness.secrecy.process import keep_out_of_names
 from splitbrain.harness.store.upgrade.crash_names import add_former_names
 from splitbrain.harness.store.upgrade.failure_names import is_former_crash_name
+from splitbrain.harness.support.secrecy import Secrets
+from splitbrain.harness.support.secrecy.process import keep_out_of_names
 from splitbrain.harness.worlds import Cluster, Exit
 from splitbrain.harness.worlds.cluster import ClusterWithSlowRestarts
 from splitbrain.harness.worlds.services import RestartPolicy, SupervisingCluster, Supervision

@@ -8,7 +8,7 @@ from typing import Protocol, runtime_checkable
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Generator, Operation, Source
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.judge.doubts import CLOCK_SKEW
+from splitbrain.harness.reading.judge.doubts import CLOCK_SKEW
 from splitbrain.harness.run.driver import PhaseDriver
 from splitbrain.harness.run.evidence import extend_default_deadline, measure_skew_seconds
 from splitbrain.harness.run.lateness import note_missed_default

@@ -1,4 +1,6 @@
-"""Gives a late system more time, and records what may have delayed it. `harness.judge.doubts` weighs that.
+"""Gives a late system more time, and records what may have delayed it.
+
+`harness.reading.judge.doubts` weighs that.
 
 Rules
 -----
@@ -16,7 +18,7 @@ from typing import TYPE_CHECKING
 
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.history import Op
-from splitbrain.harness.judge.doubts import CROWDED, OVERLOADED, UNCLEAR_RESPONSES
+from splitbrain.harness.reading.judge.doubts import CROWDED, OVERLOADED, UNCLEAR_RESPONSES
 from splitbrain.harness.run.aftermath import CLOCK_SET_BACK, ClockSetback
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.problems import Problems

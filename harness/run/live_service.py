@@ -15,7 +15,7 @@ from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.faults.kinds import FaultId, get_fault_kind
 from splitbrain.harness.faults.operations import is_fault_operation, is_fault_start, parse_fault_name
 from splitbrain.harness.history import Op
-from splitbrain.harness.judge.operations import is_write
+from splitbrain.harness.reading.judge.operations import is_write
 
 _OUTAGE_NS_MIN = 500_000_000
 """An operation that was answered sooner after its first attempt has not been out of service."""

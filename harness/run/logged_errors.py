@@ -19,16 +19,16 @@ from typing import BinaryIO, NamedTuple
 
 from msgspec.structs import replace
 
-from splitbrain.harness.judge.restarts import IGNORED
 from splitbrain.harness.log_errors.formats import GO_RUNTIME
 from splitbrain.harness.log_errors.lines import LogLine, read_raw_lines
 from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.log_errors.traces import Trace, build_record, find_traces
+from splitbrain.harness.reading.judge.restarts import IGNORED
 from splitbrain.harness.records.log_patterns import LogPatterns
 from splitbrain.harness.run.problems import Problems
-from splitbrain.harness.secrecy import Secrets
-from splitbrain.harness.secrecy.process import keep_out_of_names
 from splitbrain.harness.store.upgrade.crash_names import name_trace_as_before
+from splitbrain.harness.support.secrecy import Secrets
+from splitbrain.harness.support.secrecy.process import keep_out_of_names
 from splitbrain.harness.worlds import Cluster
 
 _NAMES_MAX = 20

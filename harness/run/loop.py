@@ -52,6 +52,7 @@ import msgspec
 from splitbrain.harness import store
 from splitbrain.harness.errors import ErrorCode, describe_exception
 from splitbrain.harness.history import NEMESIS, Op
+from splitbrain.harness.records.finding_rules import get_finding_rules
 from splitbrain.harness.records.options import map_services
 from splitbrain.harness.records.run import CUT_OFF
 from splitbrain.harness.run import capacity, dependencies
@@ -86,7 +87,6 @@ from splitbrain.harness.systems import LEADER_SECONDS
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.declared import list_third_party_nodes
 from splitbrain.harness.systems.described.system import DescribedSystem
-from splitbrain.harness.systems.finding_rules import get_finding_rules
 from splitbrain.harness.systems.readiness import is_running_or_restarting
 from splitbrain.harness.systems.waiting import note_waiting, show_waiting
 from splitbrain.harness.test import OnlineChecker, Test

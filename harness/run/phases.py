@@ -14,7 +14,7 @@ from splitbrain.harness.generator import Generator, Operation
 from splitbrain.harness.generator.core import get_own_key
 from splitbrain.harness.generator.timing import stagger_bursts
 from splitbrain.harness.history import COMPARE, NEMESIS, Op
-from splitbrain.harness.judge.windows import Terms, list_windows
+from splitbrain.harness.reading.judge.windows import Terms, list_windows
 from splitbrain.harness.run import aftermath, assertions, final_phase, lateness, replicas, rotations
 from splitbrain.harness.run.client_restarts import ClientRestarts
 from splitbrain.harness.run.continuation import Continuation, ContinuationPhase

@@ -1,7 +1,7 @@
 """Measures how often a node exits with status 0 under a restart policy, with faults and without them.
 
-`harness.judge.restarts` compares the two. The time before the first fault is often too short to show even one
-such exit, and a run without faults then supplies the figure (`harness.run.control`).
+`harness.reading.judge.restarts` compares the two. The time before the first fault is often too short to show
+even one such exit, and a run without faults then supplies the figure (`harness.run.control`).
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from dataclasses import replace as replace_fields
 
 from msgspec.structs import replace
 
-from splitbrain.harness.judge.restarts import MARGIN, is_routine, lacks_comparison
+from splitbrain.harness.reading.judge.restarts import MARGIN, is_routine, lacks_comparison
 from splitbrain.harness.records.exits import ExitPeriod, ExitRecord
 from splitbrain.harness.run.disturbances import DependencyTimeline
 from splitbrain.harness.run.problems import Problem

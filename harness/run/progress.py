@@ -17,7 +17,7 @@ from splitbrain.harness.faults.operations import SCRIPT_CALL, FaultOperation
 from splitbrain.harness.faults.wording import describe_partition
 from splitbrain.harness.history import NEMESIS, Op
 from splitbrain.harness.run.loop import Observer
-from splitbrain.harness.terminal import make_lines_printable, make_printable
+from splitbrain.harness.support.terminal import make_lines_printable, make_printable
 from splitbrain.harness.test import FaultChartStyle
 
 _PLAIN_SECONDS = 5.0

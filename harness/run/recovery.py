@@ -27,7 +27,7 @@ from splitbrain.harness.faults.timeline import ClusterFaultState
 from splitbrain.harness.generator import PENDING, Context, Generator, Source, Step, Thread
 from splitbrain.harness.generator.core import PassiveWrapper
 from splitbrain.harness.history import Op
-from splitbrain.harness.judge.doubts import CROWDED, OVERLOADED
+from splitbrain.harness.reading.judge.doubts import CROWDED, OVERLOADED
 from splitbrain.harness.run.client_restarts import HEALTHY_CODES, ClientRestarts
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.driver import PhaseDriver

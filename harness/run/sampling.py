@@ -14,8 +14,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
+from splitbrain.harness.records.finding_rules import FindingRules
 from splitbrain.harness.store.samples import Sample, SampleRecord
-from splitbrain.harness.systems.finding_rules import FindingRules
 from splitbrain.harness.worlds import InjectionError
 from splitbrain.harness.worlds.cluster import SamplingCluster
 from splitbrain.harness.worlds.fast_loop import convert_real_to_loop_seconds

@@ -14,9 +14,9 @@ from pathlib import Path
 
 from splitbrain.harness import store
 from splitbrain.harness.run.setup_record import collect_files, get_description, get_launch_log
-from splitbrain.harness.secrecy import Secrets, context, process
 from splitbrain.harness.store import redaction
 from splitbrain.harness.store.secret_index import FingerprintWriter
+from splitbrain.harness.support.secrecy import Secrets, context, process
 from splitbrain.harness.test import Test
 from splitbrain.harness.worlds import Cluster
 from splitbrain.harness.worlds.real.launches import LaunchLog

@@ -12,10 +12,10 @@ from pathlib import Path
 from splitbrain.harness import store
 from splitbrain.harness.records.node_files import FIXED_HOMES_PATH
 from splitbrain.harness.run.named_files import SETUP_SUFFIXES, SOURCE_SUFFIXES, collect_named_files
-from splitbrain.harness.secrecy import Secrets
-from splitbrain.harness.secrecy.code import hide_in_code
 from splitbrain.harness.store import redaction, setup_record
 from splitbrain.harness.store.setup_record import NodeSetup, SetupRecord
+from splitbrain.harness.support.secrecy import Secrets
+from splitbrain.harness.support.secrecy.code import hide_in_code
 from splitbrain.harness.systems.described.actions import Action
 from splitbrain.harness.systems.described.description import Description
 from splitbrain.harness.systems.described.outline import format_action, format_requests

@@ -21,8 +21,8 @@ from pathlib import Path
 
 from splitbrain.harness.faults.operations import SCRIPT, find_first_start
 from splitbrain.harness.history import History
+from splitbrain.harness.reading.judge.timed_checks import CHECK_TIMEOUT, run_checker_with_timeout
 from splitbrain.harness.records.system_files import is_system_file
-from splitbrain.harness.run.checking import CHECK_TIMEOUT, run_checker_with_timeout
 from splitbrain.harness.store import KEPT, Results, TestRecord
 from splitbrain.harness.test import Checker
 from splitbrain.harness.worlds import World

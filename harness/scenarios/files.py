@@ -20,7 +20,7 @@ from splitbrain.harness.scenarios.model import (
 from splitbrain.harness.scenarios.validation import check_trust, validate
 from splitbrain.harness.store import NewerFormat, paths
 from splitbrain.harness.store.upgrade import upgrade
-from splitbrain.harness.text_files import UnsupportedEncoding, read_text
+from splitbrain.harness.support.text_files import UnsupportedEncoding, read_text
 
 
 def read(path: Path) -> Scenario:

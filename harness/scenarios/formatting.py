@@ -14,7 +14,7 @@ from splitbrain.harness.scenarios.fault_script import find_kinds_with_several_fa
 from splitbrain.harness.scenarios.scenario import Fault, Scenario, SimulatedRun
 from splitbrain.harness.scenarios.script import Invocation
 from splitbrain.harness.store.redaction import hide_in_options
-from splitbrain.harness.terminal import make_printable
+from splitbrain.harness.support.terminal import make_printable
 
 _BRIEF_LINES_MAX = 50
 _BRIEF_FAULTS = 10

@@ -7,7 +7,7 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.harness import store
-from splitbrain.harness.results import write_results_and_report
+from splitbrain.harness.reading.results import write_results_and_report
 from splitbrain.harness.runner import Run, Supervisor, run_and_check, write_record
 from splitbrain.harness.scenarios.running import has_only_missed_faults, has_recorded_failure
 from splitbrain.harness.scenarios.scenario import Scenario, compute_failure_signature, write

@@ -19,10 +19,10 @@ from splitbrain.checkers.script import RequestCheck, reveal_requests
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.faults.operations import SCRIPT, SCRIPT_CALL
 from splitbrain.harness.history import NEMESIS, History, Op
-from splitbrain.harness.judge.exemptions import apply_terms
-from splitbrain.harness.judge.judgement import collect_sentences
+from splitbrain.harness.reading.judge.exemptions import apply_terms
+from splitbrain.harness.reading.judge.judgement import collect_sentences
+from splitbrain.harness.reading.judge.timed_checks import CHECK_TIMEOUT, run_checker_with_timeout
 from splitbrain.harness.records.promises import Promise
-from splitbrain.harness.run.checking import CHECK_TIMEOUT, run_checker_with_timeout
 from splitbrain.harness.scripted import promised
 from splitbrain.harness.scripted.nemesis import ScriptedFaults
 from splitbrain.harness.scripted.witness import Witness

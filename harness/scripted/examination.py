@@ -14,8 +14,8 @@ from splitbrain import _pytest_setup
 from splitbrain.harness.execution import TestSupervisor
 from splitbrain.harness.execution.inspection import pause_for_cluster_inspection
 from splitbrain.harness.runner import Run, Watchers
-from splitbrain.harness.secrecy import hide_recent_secrets
-from splitbrain.harness.terminal import make_lines_printable
+from splitbrain.harness.support.secrecy import hide_recent_secrets
+from splitbrain.harness.support.terminal import make_lines_printable
 from splitbrain.harness.worlds import Cluster
 
 

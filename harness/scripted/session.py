@@ -22,22 +22,22 @@ import pytest
 
 from splitbrain import _pytest_setup
 from splitbrain.harness import assembly
-from splitbrain.harness.campaigns import index
 from splitbrain.harness.execution import Destination, run_in_store
 from splitbrain.harness.faults.operations import SCRIPT, SCRIPT_END
 from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.faults.plan_text import parse_plan
 from splitbrain.harness.history import History
 from splitbrain.harness.options import WrongOption
+from splitbrain.harness.reading import index
 from splitbrain.harness.runner import Run, run_and_check
 from splitbrain.harness.scripted.checking import CheckFailed, RequestChecks
 from splitbrain.harness.scripted.examination import ScriptSupervisor, await_inspection, will_open_debugger
 from splitbrain.harness.scripted.fault_text import find_named_kinds, list_declared_faults, prepare_faults
 from splitbrain.harness.scripted.nemesis import PendingOperation, ScriptedFaults
 from splitbrain.harness.scripted.turns import SANDBOX_LOCK, Turns
-from splitbrain.harness.secrecy.context import list_request_secrets
-from splitbrain.harness.secrecy.process import get_run_secrets
 from splitbrain.harness.store import KEPT, Results, TestRecord, read_test_record, write_test_record
+from splitbrain.harness.support.secrecy.context import list_request_secrets
+from splitbrain.harness.support.secrecy.process import get_run_secrets
 from splitbrain.harness.test import Environment
 from splitbrain.harness.verdict import Verdict
 from splitbrain.harness.workers.interrupts import stop_on_sigterm

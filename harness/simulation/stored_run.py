@@ -8,7 +8,7 @@ from splitbrain.harness import registry, store
 from splitbrain.harness.assembly import build_checkers, build_test
 from splitbrain.harness.history import History, encode
 from splitbrain.harness.portable import write_new_record
-from splitbrain.harness.results import write_results_and_report
+from splitbrain.harness.reading.results import write_results_and_report
 from splitbrain.harness.run.checking import check_history_and_decide_outcome
 from splitbrain.harness.runner import Run, write_record
 from splitbrain.harness.scenarios import scenario

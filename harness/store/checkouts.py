@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator
 from functools import cache
 from pathlib import Path
 
-from splitbrain.harness.terminal import make_printable
+from splitbrain.harness.support.terminal import make_printable
 
 
 def find_root(directory: Path) -> Path:

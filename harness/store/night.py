@@ -42,12 +42,12 @@ from splitbrain.harness.records.known import KnownResult
 from splitbrain.harness.records.run import FailureRecord
 from splitbrain.harness.records.standings import KeptRecord, Standing, count_outcome, is_open
 from splitbrain.harness.records.world_traits import get_built_in_traits
-from splitbrain.harness.secrecy import Secrets
 from splitbrain.harness.store import Outcome, StoreError, file_locks, paths, redaction
 from splitbrain.harness.store.checklist import Cell, ChecklistRecord
 from splitbrain.harness.store.impact import Exercise, Impact
 from splitbrain.harness.store.ownership import PUBLIC_NIGHT, is_night
 from splitbrain.harness.store.repeats import FaultSet
+from splitbrain.harness.support.secrecy import Secrets
 
 FOLDER = "nights"
 """The store's subdirectory for nights."""

@@ -15,10 +15,10 @@ import msgspec
 from splitbrain.harness.faults.operations import SCRIPT_CALL
 from splitbrain.harness.history import op
 from splitbrain.harness.records.run import Results, TestRecord
-from splitbrain.harness.secrecy import Secrets
 from splitbrain.harness.store import paths, redaction, secret_index
 from splitbrain.harness.store.paths import PRIVATE
 from splitbrain.harness.store.upgrade import upgrade
+from splitbrain.harness.support.secrecy import Secrets
 
 _TEXT = re.compile(rb'"(?:error|call|result)":("(?:[^"\\\n]++|\\.)*+")')
 

@@ -23,12 +23,12 @@ from splitbrain.harness.records import formats
 from splitbrain.harness.records.options import Options
 from splitbrain.harness.records.run import FAILED, KEPT, ProblemRecord, Results, TestRecord
 from splitbrain.harness.records.spec import BaseSpec
-from splitbrain.harness.secrecy import Secrets, context
-from splitbrain.harness.secrecy.context import HIDDEN as HIDDEN
-from splitbrain.harness.secrecy.context import list_secrets, redact_source
-from splitbrain.harness.secrecy.context import redact_configuration as redact_configuration
 from splitbrain.harness.store import paths
 from splitbrain.harness.store.upgrade import upgrade
+from splitbrain.harness.support.secrecy import Secrets, context
+from splitbrain.harness.support.secrecy.context import HIDDEN as HIDDEN
+from splitbrain.harness.support.secrecy.context import list_secrets, redact_source
+from splitbrain.harness.support.secrecy.context import redact_configuration as redact_configuration
 
 CONFIG_SUFFIXES = frozenset(
     ".json .yaml .yml .toml .conf .config .cnf .cfg .ini .properties .hcl .xml".split()  # noqa: SIM905

@@ -14,7 +14,6 @@ import msgspec
 
 from splitbrain.harness.records.run import Results, TestRecord
 from splitbrain.harness.records.spec import CORE_WORKLOADS
-from splitbrain.harness.secrecy import Secrets, process
 from splitbrain.harness.store import (
     file_locks,
     marking,
@@ -26,6 +25,7 @@ from splitbrain.harness.store import (
 )
 from splitbrain.harness.store.errors import StoreError, make_unwritable_error
 from splitbrain.harness.store.upgrade import upgrade
+from splitbrain.harness.support.secrecy import Secrets, process
 
 ADAPTER, WORKLOAD = "adapter.py", "workload.py"
 """The names of the copied source files in a run's directory."""

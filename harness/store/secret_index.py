@@ -24,12 +24,12 @@ import msgspec
 
 from splitbrain.harness.faults.operations import SCRIPT_CALL
 from splitbrain.harness.records import formats
-from splitbrain.harness.secrecy import Secrets, context, process, spellings
 from splitbrain.harness.store import paths, setup_record
 from splitbrain.harness.store.errors import StoreError
 from splitbrain.harness.store.redaction import CONFIG_SUFFIXES
 from splitbrain.harness.store.setup_record import SecretPosition, SetupRecord
 from splitbrain.harness.store.upgrade import upgrade
+from splitbrain.harness.support.secrecy import Secrets, context, process, spellings
 
 FILE = "redactions.jsonl"
 

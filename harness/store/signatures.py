@@ -47,7 +47,7 @@ from splitbrain.harness.verdict import LIVENESS_EXCUSES, Verdict
 
 LACKS_EVIDENCE_LABEL = "unknown: evidence"
 THIRD_PARTY = "third-party"
-"""The name of the doubts of `harness.judge.third_party`."""
+"""The name of the doubts of `harness.reading.judge.third_party`."""
 
 
 def list_red_failures(results: Results) -> list[Failure]:

@@ -10,7 +10,7 @@ import pytest
 from splitbrain.harness.records.failure_kinds import format_title
 from splitbrain.harness.records.standings import Standing
 from splitbrain.harness.store import StoreError
-from splitbrain.harness.terminal import make_printable
+from splitbrain.harness.support.terminal import make_printable
 
 if TYPE_CHECKING:
     from splitbrain.harness.campaigns.night.gate import Gate

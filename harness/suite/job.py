@@ -13,15 +13,15 @@ from pathlib import Path
 from splitbrain.harness import assembly, execution, registry, store
 from splitbrain.harness.campaigns.night.gate import Gate, read_kept_records
 from splitbrain.harness.history import History
-from splitbrain.harness.import_path import restore_user_pythonpath
 from splitbrain.harness.options import RunOptions, resolve
-from splitbrain.harness.report import pages
+from splitbrain.harness.reading.report import pages
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.recorder import UnwritableHistory
 from splitbrain.harness.runner import Run
 from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.store.signatures import DIVERGED
 from splitbrain.harness.suite import main_job
+from splitbrain.harness.support.import_path import restore_user_pythonpath
 from splitbrain.harness.test import Test
 from splitbrain.harness.workers.pool import Job
 from splitbrain.harness.worlds.catalogue import get_world_traits

@@ -15,11 +15,11 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from splitbrain.harness.kept import DIRECTORY
+from splitbrain.harness.reading.kept import DIRECTORY
 
 if TYPE_CHECKING:
     from splitbrain.harness.campaigns.keeping.proving import Proof, ProofOptions
-    from splitbrain.harness.kept.entries import KeptFailure, Route
+    from splitbrain.harness.reading.kept.entries import KeptFailure, Route
 
 SUMMARY = "splitbrain kept failure"
 """The user property of a report that says what the runs have shown."""
@@ -36,7 +36,7 @@ class KeptFile(pytest.File):
         if not self._is_asked_for():
             yield _SkippedItem.from_parent(self, name=self.path.parent.name)
             return
-        from splitbrain.harness.kept.entries import InvalidEntry, read_entry
+        from splitbrain.harness.reading.kept.entries import InvalidEntry, read_entry
 
         try:
             entry = read_entry(self.path.parent)
@@ -88,8 +88,8 @@ class KeptItem(_EntryItem):
 
     def _prove(self) -> Proof:
         from splitbrain.harness.campaigns.keeping.proving import Proof, prove_route
-        from splitbrain.harness.kept.entries import InvalidEntry, read_entries
         from splitbrain.harness.options import WrongOption
+        from splitbrain.harness.reading.kept.entries import InvalidEntry, read_entries
 
         try:
             others = read_entries(self._entry.directory.parent)
@@ -140,8 +140,8 @@ class KeptItem(_EntryItem):
 
 
 def _clean(text: str) -> str:
-    from splitbrain.harness.secrecy import hide_recent_secrets
-    from splitbrain.harness.terminal import make_printable
+    from splitbrain.harness.support.secrecy import hide_recent_secrets
+    from splitbrain.harness.support.terminal import make_printable
 
     return "\n".join(map(make_printable, hide_recent_secrets(text).split("\n")))
 

@@ -10,19 +10,19 @@ from typing import NoReturn
 import pytest
 
 from splitbrain.harness import store
-from splitbrain.harness.campaigns.index.reasons import describe_reason
 from splitbrain.harness.campaigns.night.creation import plan_night
 from splitbrain.harness.campaigns.night.scheduler import Scheduler
 from splitbrain.harness.campaigns.night.start import explain_failed_start, publish_night
-from splitbrain.harness.judge.nights import judge_night
-from splitbrain.harness.judge.reasons import Reason
 from splitbrain.harness.options import read_options
 from splitbrain.harness.options.fault_plans import format_plan_id
+from splitbrain.harness.reading.index.reasons import describe_reason
+from splitbrain.harness.reading.judge.nights import judge_night
+from splitbrain.harness.reading.judge.reasons import Reason
 from splitbrain.harness.store import StoreError
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store.night import EntryRecord
 from splitbrain.harness.suite.run import explain_failure, record_outcome, xfail_if_open
-from splitbrain.harness.terminal import make_lines_printable
+from splitbrain.harness.support.terminal import make_lines_printable
 from splitbrain.harness.workers.local import LocalPool
 
 _PROVISIONAL = ("no-world", "nothing-tested", "untested-system")

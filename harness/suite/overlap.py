@@ -123,7 +123,7 @@ class OverlappingRuns:
             self._index_unreported_runs()
 
     def _index_unreported_runs(self) -> None:
-        from splitbrain.harness.campaigns import index
+        from splitbrain.harness.reading import index
 
         for root in {one.updates[-1].parents[1] for one in self._ended if one.updates}:
             with suppress(OSError):  # the session may have ended because its output was closed

@@ -18,7 +18,6 @@ from splitbrain.harness.options import read_options
 from splitbrain.harness.records import node_files
 from splitbrain.harness.records.failure_kinds import format_title
 from splitbrain.harness.records.standings import KeptRecord
-from splitbrain.harness.secrecy import note_secrets
 from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.store.chosen_load import adopt_chosen_load
 from splitbrain.harness.store.commands import format_short_command
@@ -28,7 +27,8 @@ from splitbrain.harness.store.redaction import list_option_secrets
 from splitbrain.harness.suite import BRIEF, DIRECTORY
 from splitbrain.harness.suite.gate import describe_standings, read_gate_or_exit
 from splitbrain.harness.suite.starts import record_start, skip_if_start_has_failed
-from splitbrain.harness.terminal import make_lines_printable, make_printable
+from splitbrain.harness.support.secrecy import note_secrets
+from splitbrain.harness.support.terminal import make_lines_printable, make_printable
 from splitbrain.harness.verdict import OVERTIME
 from splitbrain.harness.workers.interrupts import stop_on_sigterm
 
@@ -122,8 +122,8 @@ class PromiseTestRun:
 
     def _stop_after_started_runs(self) -> None:
         """End an interrupted session once each run that has started has had its test, and name the worst."""
-        from splitbrain.harness.judge.outcomes import WEIGHT
-        from splitbrain.harness.report.formatting import OUTCOME_NAMES
+        from splitbrain.harness.reading.judge.outcomes import WEIGHT
+        from splitbrain.harness.reading.report.formatting import OUTCOME_NAMES
 
         if self._overlap is not None and self._overlap.is_interrupted and self._overlap.has_runs():
             return
@@ -135,7 +135,7 @@ class PromiseTestRun:
 
     def _execute_run(self) -> tuple[Path, Results]:
         """Execute the run with pytest's capture disabled, so that its progress is visible."""
-        from splitbrain.harness.campaigns import index
+        from splitbrain.harness.reading import index
 
         gate = read_gate_or_exit(self._config, self._record.system)
         capture: Any = self._config.pluginmanager.getplugin("capturemanager")
@@ -212,8 +212,8 @@ def record_outcome(
     notes: Sequence[str] = (),
 ) -> None:
     """Add a run's outcome to the test's user properties, from which the terminal summary is printed."""
-    from splitbrain.harness.report import overview
-    from splitbrain.harness.report.responses import format_response_lines
+    from splitbrain.harness.reading.report import overview
+    from splitbrain.harness.reading.report.responses import format_response_lines
 
     operations = overview.count_operations(directory, results)
     totals = f"{operations:>7,} ops in {results.seconds:5.1f} s  {_find_report_path(directory)}"
@@ -247,8 +247,8 @@ def _build_brief(directory: Path, results: Results, lines: list[str], account_le
 
     After the totals, `lines` has the overview's account: the promise, the reason, and then the rest.
     """
-    from splitbrain.harness.report import downtime, overview, run_files
-    from splitbrain.harness.report.formatting import build_headline
+    from splitbrain.harness.reading.report import downtime, overview, run_files
+    from splitbrain.harness.reading.report.formatting import build_headline
 
     is_notable = downtime.measure_longest_outage(results) >= _NOTABLE_OUTAGE_SECONDS
     needs_reason = results.outcome != "valid" or not results.operations  # a scripted test's are in it
@@ -288,12 +288,12 @@ def explain_failure(
     """Return the failure message for a run that has just ended: what went wrong, and how to investigate
     it."""
     from splitbrain.harness.execution import copy_record_at_normal_speed
-    from splitbrain.harness.kept.matching import describe_other_needs, find_entry_with_other_needs
     from splitbrain.harness.options import stored as stored_options
-    from splitbrain.harness.report import issue
-    from splitbrain.harness.report.formatting import build_headline, remove_quoted_evidence
-    from splitbrain.harness.report.responses import format_response_lines
-    from splitbrain.harness.report.story import TERMINAL_LINES_MAX, read_terminal_lines
+    from splitbrain.harness.reading.kept.matching import describe_other_needs, find_entry_with_other_needs
+    from splitbrain.harness.reading.report import issue
+    from splitbrain.harness.reading.report.formatting import build_headline, remove_quoted_evidence
+    from splitbrain.harness.reading.report.responses import format_response_lines
+    from splitbrain.harness.reading.report.story import TERMINAL_LINES_MAX, read_terminal_lines
     from splitbrain.harness.scenarios.scenario import suggest_trust_flag
 
     record, stored = adopt_chosen_load(record, directory), _read_record(directory)

@@ -12,7 +12,7 @@ import pytest
 from splitbrain.harness import execution, registry, store
 from splitbrain.harness.history import History
 from splitbrain.harness.options import WrongOption, rerun, resolve
-from splitbrain.harness.report.formatting import has_script_failed
+from splitbrain.harness.reading.report.formatting import has_script_failed
 from splitbrain.harness.run.share_hint import explain_missing_path
 from splitbrain.harness.scripted import options as scripted_options
 from splitbrain.harness.scripted.checking import CheckFailed

@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 
 from splitbrain.harness.options import read_options
-from splitbrain.harness.report.formatting import KNOWN_FAILURE, OUTCOME_NAMES
+from splitbrain.harness.reading.report.formatting import KNOWN_FAILURE, OUTCOME_NAMES
 from splitbrain.harness.store import FAILED, KEPT, location, ownership
 from splitbrain.harness.suite import BRIEF, CLUSTERS, main_job
 from splitbrain.harness.suite.run import FALLBACK, OUTCOME
-from splitbrain.harness.terminal import indent_line, make_printable
+from splitbrain.harness.support.terminal import indent_line, make_printable
 
 _COLOURS = {"valid": "green", "allowed": "cyan", "open": "cyan", "unknown": "yellow"}
 _ROW_LENGTH = 98

@@ -83,18 +83,6 @@ class Deleting(Protocol):
         ...
 
 
-class ReadingLocally(Protocol):
-    """A client program or a system file that can read one replica's own copy.
-
-    The copies of all written keys must then become equal at the end of a run. An adapter is `Replicated`
-    instead.
-    """
-
-    async def read_local(self, key: str) -> Any:
-        """Return the key's value on this node, or None, without consulting another node."""
-        ...
-
-
 @runtime_checkable
 class Watching(Protocol):
     """A `KV` client with blocking queries, as in Consul, for the workloads `watch` and `session`.
@@ -566,13 +554,4 @@ class DatacenterFailover(Discovering, Protocol):
 
         The client's own datacenter is preferred. Returns `("", [])` if no datacenter has any.
         """
-        ...
-
-
-@runtime_checkable
-class LatencyEstimates(Protocol):
-    """A `KV` client whose system estimates network latencies, for the workload `coordinates`."""
-
-    async def estimate_round_trip_seconds(self, node: str, others: Sequence[str]) -> Sequence[float]:
-        """Return the estimated round-trip seconds from `node` to each of `others`, or 0 where unknown."""
         ...

@@ -12,7 +12,7 @@ import msgspec
 from splitbrain.harness import limits, portable, registry
 from splitbrain.harness.records.spec import BaseSpec
 from splitbrain.harness.store import checkouts
-from splitbrain.harness.text_files import UnsupportedEncoding, read_text
+from splitbrain.harness.support.text_files import UnsupportedEncoding, read_text
 from splitbrain.harness.trust.modules import guess_archive_roots
 
 

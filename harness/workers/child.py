@@ -22,8 +22,8 @@ from multiprocessing.connection import Connection
 from queue import SimpleQueue
 from typing import IO, Any
 
-from splitbrain.harness.import_path import build_worker_environment, restore_user_pythonpath
-from splitbrain.harness.secrecy import HidingStream
+from splitbrain.harness.support.import_path import build_worker_environment, restore_user_pythonpath
+from splitbrain.harness.support.secrecy import HidingStream
 from splitbrain.harness.workers import expectation
 
 CONFIRM, INTERRUPT = "confirm", "interrupt"

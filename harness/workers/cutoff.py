@@ -4,8 +4,8 @@ Rules
 -----
 1. Work begins only if it is expected to fit into the budget. The *cut-off* ends what takes longer. It
    comes later, by the limit `wait`, for a trial that sees missing work or a service that is still down.
-2. A run then shuts its cluster down, and is judged as far as it has come (`harness.judge.cutoff`). A search
-   of crash images abandons its checks, and keeps a failure that it could not confirm.
+2. A run then shuts its cluster down, and is judged as far as it has come (`harness.reading.judge.cutoff`). A
+   search of crash images abandons its checks, and keeps a failure that it could not confirm.
 3. The pool kills a worker that does not react. It waits for one that shuts down, judges or stores a run,
    because that may hold a failure.
 """

@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Any
 from uuid import uuid4
 
-from splitbrain.harness import remedies
+from splitbrain.harness.support import remedies
 from splitbrain.harness.workers.dask_counts import SharedCounts
 from splitbrain.harness.workers.dask_monitor import ClusterMonitor
 from splitbrain.harness.workers.local import LocalPool

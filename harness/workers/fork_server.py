@@ -133,7 +133,9 @@ def _run_worker(descriptors: list[int]) -> None:
         os.dup2(descriptor, number)
         os.close(descriptor)
     child.serve_jobs()
-    if deferred := sys.modules.get("splitbrain.harness.kernels.deferred"):  # a fork runs no exit handlers
+    if deferred := sys.modules.get(
+        "splitbrain.harness.support.kernels.deferred"
+    ):  # a fork runs no exit handlers
         deferred.start_compiling()
 
 

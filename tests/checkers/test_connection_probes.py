@@ -4,7 +4,7 @@ import pytest
 
 from splitbrain.checkers.faults import FaultEffectiveness
 from splitbrain.harness.history import NEMESIS, History, Op
-from splitbrain.harness.report.formatting import describe_side
+from splitbrain.harness.reading.report.formatting import describe_side
 
 
 @pytest.mark.parametrize(

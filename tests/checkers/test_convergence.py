@@ -5,7 +5,7 @@ import pytest
 from splitbrain.checkers.convergence import Deadline, EventualCounter, EventualRegister, LaggingCounter
 from splitbrain.checkers.set_full import SetFull
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.report.findings import locate_failures
+from splitbrain.harness.reading.report.findings import locate_failures
 from splitbrain.harness.run.checking import check_history_and_decide_outcome
 from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.store.signatures import list_red_failures

@@ -12,10 +12,10 @@ from splitbrain.checkers.evidence.requirement import ObservedRun, Progress
 from splitbrain.checkers.service import ServiceOverTime
 from splitbrain.checkers.service_account import Service, get_service_account
 from splitbrain.checkers.service_record import read_periods
-from splitbrain.harness.judge.doubts import CLOCK_SKEW
-from splitbrain.harness.judge.exemptions import apply_terms
-from splitbrain.harness.judge.judgement import judge_run
-from splitbrain.harness.judge.windows import Terms
+from splitbrain.harness.reading.judge.doubts import CLOCK_SKEW
+from splitbrain.harness.reading.judge.exemptions import apply_terms
+from splitbrain.harness.reading.judge.judgement import judge_run
+from splitbrain.harness.reading.judge.windows import Terms
 from splitbrain.harness.records.options import Roles
 from splitbrain.harness.run.checking import check_history_and_decide_outcome
 from splitbrain.harness.store import ProblemRecord

@@ -5,8 +5,8 @@ import pytest
 from splitbrain import Exemption, History, Op
 from splitbrain.checkers.evidence.requirement import ObservedRun
 from splitbrain.checkers.invariant import EffectsAreSeen, FinalChecks
-from splitbrain.harness.judge.exemptions import apply_terms
-from splitbrain.harness.judge.windows import Terms
+from splitbrain.harness.reading.judge.exemptions import apply_terms
+from splitbrain.harness.reading.judge.windows import Terms
 from splitbrain.harness.records.options import Roles
 
 NODES = ("api", "db")

@@ -11,7 +11,7 @@ from splitbrain.checkers.elle.transactions import Workload
 from splitbrain.checkers.isolation import Isolation
 from splitbrain.checkers.transactions import Transactions
 from splitbrain.harness.history import History, formats
-from splitbrain.harness.report.formatting import build_headline, describe_consistency_models
+from splitbrain.harness.reading.report.formatting import build_headline, describe_consistency_models
 from splitbrain.harness.run.checking import check_history_and_decide_outcome
 from splitbrain.harness.verdict import Models
 

@@ -7,8 +7,8 @@ from splitbrain.checkers.set_full import SetFull
 from splitbrain.harness.campaigns.night.gate import Gate
 from splitbrain.harness.execution.pool import Observation
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.judge.judgement import judge_run
 from splitbrain.harness.options import parse_run_options, resolve
+from splitbrain.harness.reading.judge.judgement import judge_run
 from splitbrain.harness.records.standings import KeptRecord
 from splitbrain.harness.store.failures import list_verdict_failures
 from splitbrain.harness.store.signatures import shows_symptom

@@ -6,12 +6,12 @@ from random import Random
 import pytest
 
 from splitbrain import ErrorCode, History, Op, OperationsRecover
+from splitbrain.checkers._common import recovery
 from splitbrain.checkers.convergence import Deadline, EventualRegister
 from splitbrain.checkers.evidence.checker import EvidenceForPass
 from splitbrain.checkers.evidence.old_data import OldDataIsServed
 from splitbrain.checkers.evidence.requirement import ObservedRun, Progress
 from splitbrain.checkers.invariant import EffectsAreSeen
-from splitbrain.harness.judge import recovery
 
 FAULT, HEAL, BOUND, END = 10, 12, 8, 32
 OUTCOMES = {
@@ -175,7 +175,9 @@ def count_awaited(before, since_heal, then, required=("write",)):
     run = ObservedRun(build(change(before, since_heal + then * 200)), BOUND)
     healed = [op for _, op in run.iter_completed(run.heal_ns)]
     latest, rest = healed[: len(since_heal)], healed[len(since_heal) :]
-    progress = Progress({"n1"}, {"write"}, run.list_baseline(), run.list_earliest(), latest, lambda: run)
+    earliest = run.list_earliest()
+    baseline = [op for op in earliest if op.type == "ok"]
+    progress = Progress({"n1"}, {"write"}, baseline, earliest, latest, lambda: run)
     collector = OperationsRecover(required).create_collector(progress)
     for count, op in enumerate(rest, 1):
         collector.record(op)

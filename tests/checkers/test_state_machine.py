@@ -8,7 +8,7 @@ import pytest
 
 from splitbrain import ANY, History, Op, StateMachine, rule
 from splitbrain.checkers.state_machine import MatchesModel
-from splitbrain.harness.report.evidence import lay_out_diagram
+from splitbrain.harness.reading.report.evidence import lay_out_diagram
 from tests.support import campaigns
 
 

@@ -11,7 +11,7 @@ import pytest
 from splitbrain.checkers._common.values import INFER_INITIAL
 from splitbrain.checkers.transactions import Transactions
 from splitbrain.harness.history import History, formats
-from splitbrain.harness.kernels.timing import COMPILATION, COMPILING_MESSAGE
+from splitbrain.harness.support.kernels.timing import COMPILATION, COMPILING_MESSAGE
 
 Record = Callable[..., History]
 
@@ -94,7 +94,7 @@ def test_a_process_that_says_that_it_compiles_has_longer(stale: History, tmp_pat
 
 
 def test_the_time_that_a_process_may_interpret_is_added_to_its_limit(stale, tmp_path, monkeypatch):
-    monkeypatch.setattr("splitbrain.harness.kernels.dispatch.get_interpreter_budget", lambda: 60.0)
+    monkeypatch.setattr("splitbrain.harness.support.kernels.dispatch.get_interpreter_budget", lambda: 60.0)
     slow = script(tmp_path, """import time\ntime.sleep(1)\nprint('{"valid?": true}')""")
     assert Transactions(command=slow, time_limit=0.1).check(stale).valid == "valid"
 

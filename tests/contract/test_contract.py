@@ -20,8 +20,8 @@ from splitbrain.harness.faults.plan_text import format_plan, parse_plan
 from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import History
 from splitbrain.harness.options import parse_run_options, resolve
-from splitbrain.harness.report.fault_spans import list_fault_spans
-from splitbrain.harness.results import write_results_and_report
+from splitbrain.harness.reading.report.fault_spans import list_fault_spans
+from splitbrain.harness.reading.results import write_results_and_report
 from splitbrain.harness.runner import Run, run_and_check, write_record
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.scenarios.replay import replay

@@ -115,7 +115,7 @@ def test_overlapping_faults_of_a_new_kind_work_from_the_command_line(run, tmp_pa
     spans = """
 import sys
 from splitbrain.harness.history import History
-from splitbrain.harness.report.fault_spans import list_fault_spans
+from splitbrain.harness.reading.report.fault_spans import list_fault_spans
 print(*(one.text for one in list_fault_spans(History.read(sys.argv[1]), ())), sep=",")
 """
     assert (

@@ -1,4 +1,4 @@
-"""Writes the table of docs/proconsul/claims.md from `harness.campaigns.index.claims`."""
+"""Writes the table of docs/proconsul/claims.md from `harness.reading.index.claims`."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import re
 import shlex
 from pathlib import Path
 
-from splitbrain.harness.campaigns.index.claims import CLAIMS, SCALE_CLAIM, SCALE_COMMAND, Claim
+from splitbrain.harness.reading.index.claims import CLAIMS, SCALE_CLAIM, SCALE_COMMAND, Claim
 
 PAGE = Path(__file__).parents[2] / "docs" / "proconsul" / "claims.md"
 

@@ -11,8 +11,8 @@ import pytest
 
 from splitbrain.harness import store
 from splitbrain.harness.campaigns.keeping.problem import read_problem
-from splitbrain.harness.kept.entries import read_entries
-from splitbrain.harness.report.embedded_run import unpack_run_files
+from splitbrain.harness.reading.kept.entries import read_entries
+from splitbrain.harness.reading.report.embedded_run import unpack_run_files
 from splitbrain.harness.suite.run import explain_failure
 from tests.docs.ci_examples import EXAMPLES, STORE, upload
 from tests.support import privileges, tally

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness import store
-from splitbrain.harness.campaigns.index.claims import CLAIMS, SCALE_COMMAND, Claim
+from splitbrain.harness.reading.index.claims import CLAIMS, SCALE_COMMAND, Claim
 from splitbrain.harness.store.signatures import list_keys
 from splitbrain.impl.bugs import list_bugs
 from tests.docs.generate_claims import PAGE, build_command, render

@@ -9,7 +9,7 @@ import pytest
 
 from splitbrain.harness import store
 from splitbrain.harness.cli import main
-from splitbrain.harness.report.formatting import build_headline
+from splitbrain.harness.reading.report.formatting import build_headline
 from splitbrain.harness.store import protocol_trace
 from tests.support.lessons import COMMANDS, ROOT
 

@@ -7,8 +7,8 @@ import sys
 
 import pytest
 
-from splitbrain.harness import report
-from splitbrain.harness.report import embedded_run
+from splitbrain.harness.reading import report
+from splitbrain.harness.reading.report import embedded_run
 from tests.support.pages import text_of
 
 SYSTEM = """

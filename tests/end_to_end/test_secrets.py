@@ -163,7 +163,8 @@ def test_no_output_of_a_run_or_of_a_later_process_has_a_secret(project):
     for path in (project / "store/runs.jsonl", run / "report.html"):
         path.unlink()
     rebuild = (
-        f"from splitbrain.harness import report; import pathlib; report.write(pathlib.Path({str(run)!r}))"
+        f"from splitbrain.harness.reading import report; import pathlib; "
+        f"report.write(pathlib.Path({str(run)!r}))"
     )
     later = [call(project, "-c", rebuild, variables={}, program=SPLITBRAIN[:1])]
     commands = ["index"], ["check", "--json", run], ["check", run / "report.html"]

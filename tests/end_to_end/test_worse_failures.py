@@ -2,7 +2,7 @@
 
 import pytest
 
-from splitbrain.harness.kept.entries import read_entry
+from splitbrain.harness.reading.kept.entries import read_entry
 from splitbrain.harness.store.kept_tally import tally_kept_failures
 from tests.support.commands import PYTEST, SPLITBRAIN, replace_in, require_programs, run
 from tests.support.night_command import last

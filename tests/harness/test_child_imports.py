@@ -7,7 +7,7 @@ import sys
 from splitbrain import ROOT
 from splitbrain.checkers.transactions import Transactions
 
-NOT_CHILDREN = {"harness/remedies.py", "harness/options/rerun.py"}
+NOT_CHILDREN = {"harness/support/remedies.py", "harness/options/rerun.py"}
 """A command for the user to type, and one that the simulator interprets."""
 
 

@@ -16,7 +16,7 @@ import pytest
 from splitbrain import workloads
 from splitbrain.harness import cli, store
 from splitbrain.harness.history import History
-from splitbrain.harness.report.formatting import describe_side, get_fault_statistics
+from splitbrain.harness.reading.report.formatting import describe_side, get_fault_statistics
 from tests.support import sessions
 from tests.support.privileges import require_root
 

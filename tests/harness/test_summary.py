@@ -10,8 +10,8 @@ import pytest
 
 from splitbrain import ROOT
 from splitbrain.harness import store
-from splitbrain.harness.report import story
-from splitbrain.harness.terminal import indent_line
+from splitbrain.harness.reading.report import story
+from splitbrain.harness.support.terminal import indent_line
 from tests.support import commands, sessions
 
 SUITE = ROOT / "harness" / "test_promises.py"

@@ -2,7 +2,7 @@
 
 import pytest
 
-from splitbrain.harness.text_files import InvalidToml, parse_toml
+from splitbrain.harness.support.text_files import InvalidToml, parse_toml
 
 
 @pytest.mark.parametrize("line", ["a = {}", "a = {}  # why", 'a = ["b", {}]', "a = {{b = {}}}"])

@@ -14,9 +14,9 @@ import msgspec
 import pytest
 
 from splitbrain.harness import registry, store, trust
-from splitbrain.harness.campaigns.index.suggestions import suggest_reruns
 from splitbrain.harness.cli import main
-from splitbrain.harness.report import embedded_run
+from splitbrain.harness.reading.index.suggestions import suggest_reruns
+from splitbrain.harness.reading.report import embedded_run
 from splitbrain.harness.scenarios.scenario import Fault, Scenario, check_trust, encode, suggest_trust_flag
 from splitbrain.harness.store import night, software_versions
 from splitbrain.harness.suite.run import explain_failure

@@ -3,8 +3,8 @@
 import pytest
 
 from splitbrain import Exemption, History, Op, Verdict, WorkloadProfile
-from splitbrain.harness.judge.own_functions import apply_terms_to_own_functions
-from splitbrain.harness.judge.windows import Terms
+from splitbrain.harness.reading.judge.own_functions import apply_terms_to_own_functions
+from splitbrain.harness.reading.judge.windows import Terms
 from splitbrain.harness.workload_profile import find_profile, get_profile
 from splitbrain.workloads.register import Register
 

@@ -18,7 +18,7 @@ import importlib, pkgutil, sys, splitbrain.checkers
 assert splitbrain.__file__.startswith(sys.prefix)
 assert all(hasattr(splitbrain, name) for name in splitbrain.__all__)
 checkers = [one.name for one in pkgutil.walk_packages(splitbrain.checkers.__path__, "splitbrain.checkers.")]
-assert "splitbrain.checkers.unpromised" in checkers
+assert "splitbrain.checkers.counter" in checkers
 for name in (name for name in checkers if "._" not in name):
     importlib.import_module(name)
 for name in (

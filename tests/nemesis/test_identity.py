@@ -15,7 +15,7 @@ from splitbrain.harness.faults.timeline import (
     list_cluster_fault_states,
     list_injected_faults,
 )
-from splitbrain.harness.report.fault_spans import list_fault_spans
+from splitbrain.harness.reading.report.fault_spans import list_fault_spans
 from splitbrain.harness.run.audit import FaultVerifier
 from splitbrain.harness.systems.memory.adapter import Memory
 from splitbrain.harness.test import Environment

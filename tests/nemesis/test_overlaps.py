@@ -6,7 +6,6 @@ from random import Random
 import pytest
 
 from splitbrain import Exemption, History, Op, Operation, Options, Verdict
-from splitbrain.checkers.unpromised import FaultExemptionWrapper
 from splitbrain.harness.assembly import probe_world_capabilities
 from splitbrain.harness.faults.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.faults.timeline import (
@@ -14,6 +13,8 @@ from splitbrain.harness.faults.timeline import (
     list_effective_faults,
     list_injected_faults,
 )
+from splitbrain.harness.reading.judge.exemptions import apply_terms
+from splitbrain.harness.reading.judge.windows import Terms
 from splitbrain.harness.run.injection import FaultInjector
 from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds import InjectionError
@@ -113,9 +114,8 @@ def test_only_the_nodes_that_were_killed_count_for_an_exemption(tmp_path):
         await append_until_killed(run.probes)
         assert (await run.inject("stop-syscall"))["missed"] == ["n2", "n3"]
         for count, valid in ((1, "allowed"), (2, "invalid")):
-            checker = FaultExemptionWrapper(
-                Lost(), [Exemption("crash", count=count, only_loses_writes=False)], NODES
-            )
+            exemption = Exemption("crash", count=count, only_loses_writes=False)
+            checker = apply_terms(Lost(), Terms(NODES, unless=[exemption]))
             assert checker.check(run.history).valid == valid
 
     run_on_probes(tmp_path, "syscall", scenario)

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import History
-from splitbrain.harness.report.fault_spans import list_fault_spans
+from splitbrain.harness.reading.report.fault_spans import list_fault_spans
 from tests.support.commands import get_only_run, run_test
 from tests.support.privileges import require_fuse
 

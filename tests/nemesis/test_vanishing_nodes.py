@@ -14,7 +14,7 @@ from splitbrain.harness.faults.kinds import KINDS, POWER
 from splitbrain.harness.faults.plan_text import parse_plan
 from splitbrain.harness.faults.survival import Survival
 from splitbrain.harness.generator import Operation
-from splitbrain.harness.kept.entries import read_entry
+from splitbrain.harness.reading.kept.entries import read_entry
 from splitbrain.harness.run.audit import FaultVerifier
 from splitbrain.harness.scenarios import files
 from splitbrain.harness.scenarios.fault_script import FaultScript, ScriptStep

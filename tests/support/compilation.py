@@ -8,7 +8,7 @@ import fcntl
 from numba.core.compiler_lock import global_compiler_lock
 from numba.core.dispatcher import Dispatcher
 
-from splitbrain.harness.kernels.timing import COMPILATION
+from splitbrain.harness.support.kernels.timing import COMPILATION
 
 
 def share_compilation(monkeypatch, directory):

@@ -16,7 +16,7 @@ from statistics import mean
 
 import pytest
 
-from splitbrain.harness.kernels.timing import COMPILATION
+from splitbrain.harness.support.kernels.timing import COMPILATION
 
 LIST = Path(__file__).parents[1] / "durations.tsv"
 SLOW_SECONDS = 0.5

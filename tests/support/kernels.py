@@ -7,7 +7,7 @@ from contextlib import contextmanager
 import numpy as np
 import pytest
 
-from splitbrain.harness.kernels import dispatch
+from splitbrain.harness.support.kernels import dispatch
 
 ELEMENTS_MAX = 20_000
 """Larger calls only run as compiled code."""

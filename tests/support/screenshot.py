@@ -19,8 +19,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from splitbrain.harness import remedies
-from splitbrain.harness.waiting import Polls
+from splitbrain.harness.support import remedies
+from splitbrain.harness.support.waiting import Polls
 
 if TYPE_CHECKING:
     from selenium.webdriver import Chrome

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from splitbrain.harness.campaigns.index.serve import StoreServer
+from splitbrain.harness.reading.index.serve import StoreServer
 
 
 @contextmanager

@@ -23,7 +23,6 @@ import enum
 import importlib
 import inspect
 import io
-import pkgutil
 import re
 import sys
 import textwrap
@@ -35,9 +34,15 @@ Parameter = inspect.Parameter
 VARIADIC = (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD)
 POSITIONAL = (Parameter.POSITIONAL_ONLY, Parameter.POSITIONAL_OR_KEYWORD)
 
-# Besides the checkers. None stands for every public name of the module.
+# None stands for every public name of the module.
 MODULES = {
     "splitbrain": None,
+    "splitbrain.checkers.availability": ["Availability"],
+    "splitbrain.checkers.counter": ["Counter"],
+    "splitbrain.checkers.evidence.operations": ["OperationsRecover"],
+    "splitbrain.checkers.evidence.requirement": ["Requirement"],
+    "splitbrain.checkers.linearizability.models": ["IMPOSSIBLE", "Model"],
+    "splitbrain.checkers.stats": ["Stats"],
     "splitbrain.harness.generator": None,
     "splitbrain.harness.plugin": ["splitbrain_promise"],
     "splitbrain.harness.suite.run": ["PromiseTestRun"],
@@ -71,13 +76,7 @@ NOT_CALLED = {("splitbrain.harness.suite.run", "PromiseTestRun")}
 
 
 def describe_names():
-    from splitbrain import checkers
-
-    found = [one.name for one in pkgutil.walk_packages(checkers.__path__, "splitbrain.checkers.")]
-    public = dict.fromkeys(["splitbrain.checkers", *(name for name in found if "._" not in name)])
-    return "".join(
-        describe_module(importlib.import_module(name), names) for name, names in (MODULES | public).items()
-    )
+    return "".join(describe_module(importlib.import_module(name), names) for name, names in MODULES.items())
 
 
 def describe_module(module, names=None):

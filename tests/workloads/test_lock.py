@@ -15,7 +15,7 @@ from splitbrain.harness.assembly import build_checkers, build_test
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.generator.simulate import simulate
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.judge.outcomes import verdict_to_outcome
+from splitbrain.harness.reading.judge.outcomes import verdict_to_outcome
 from splitbrain.harness.scenarios.scenario import Scenario, SimulatedRun, simulate_seed
 from splitbrain.harness.simulation.sweep import SweepPlan
 from splitbrain.harness.systems.clients import Disconnected, Refused

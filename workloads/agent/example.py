@@ -12,9 +12,9 @@ from contextlib import suppress
 from typing import Any, Literal, NamedTuple
 
 from splitbrain.checkers.agent.examples import is_match
+from splitbrain.harness.support.waiting import Polls
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.test import Test
-from splitbrain.harness.waiting import Polls
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._consul_api import ConsulApi, decode_body
 

@@ -35,7 +35,7 @@ from splitbrain.checkers.linearizability.models import ModelFailed, Queue
 from splitbrain.checkers.linearizability.monitors._calls import CallColumns, MonitorCannotDecide, Violation
 from splitbrain.checkers.linearizability.monitors._values import assign_value_ids
 from splitbrain.harness.history import FAIL
-from splitbrain.harness.kernels.timing import read_checker_clock
+from splitbrain.harness.support.kernels.timing import read_checker_clock
 
 Moments = NDArray[np.int64]
 Positions = NDArray[np.int64]

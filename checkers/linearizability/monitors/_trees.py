@@ -9,7 +9,7 @@ from __future__ import annotations
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.harness.kernels.dispatch import njit
+from splitbrain.harness.support.kernels.dispatch import njit
 
 Tree = NDArray[np.int64]
 

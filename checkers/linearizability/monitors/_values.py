@@ -9,7 +9,7 @@ from numpy.typing import NDArray
 
 from splitbrain.checkers._common.hashing import hash_to_slot
 from splitbrain.checkers._common.values import make_hashable
-from splitbrain.harness.kernels.dispatch import njit
+from splitbrain.harness.support.kernels.dispatch import njit
 
 
 def assign_value_ids(values: list[Any]) -> NDArray[np.int64]:

@@ -26,7 +26,7 @@ from numpy.typing import NDArray
 
 from splitbrain.checkers.linearizability.models import ModelFailed
 from splitbrain.checkers.linearizability.monitors._calls import CallColumns, MonitorCannotDecide, Violation
-from splitbrain.harness.kernels.dispatch import njit
+from splitbrain.harness.support.kernels.dispatch import njit
 
 SHOWN_MAX = 30
 """The maximum number of adds that evidence lists. If there are more, they are only counted."""

@@ -22,7 +22,7 @@ from numpy.typing import NDArray
 from splitbrain.checkers._common.clients import find_abandoned_operations
 from splitbrain.checkers.linearizability.models import Lock, ModelFailed
 from splitbrain.checkers.linearizability.monitors._calls import CallColumns, MonitorCannotDecide, Violation
-from splitbrain.harness.kernels.dispatch import njit
+from splitbrain.harness.support.kernels.dispatch import njit
 
 NO_VIOLATION, NOT_HELD, HELD_ALREADY = range(3)
 

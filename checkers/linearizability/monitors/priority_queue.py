@@ -38,7 +38,7 @@ from splitbrain.checkers.linearizability.monitors._containers import (
     find_elements_proving_non_empty,
     find_empty_moment_per_operation,
 )
-from splitbrain.harness.kernels.dispatch import njit
+from splitbrain.harness.support.kernels.dispatch import njit
 
 
 def check_priority_queue(calls: CallColumns) -> Violation | None:

@@ -38,7 +38,7 @@ from splitbrain.checkers.linearizability.monitors._containers import (
     check_operations_that_found_empty,
     find_possibly_empty_moments,
 )
-from splitbrain.harness.kernels.dispatch import njit
+from splitbrain.harness.support.kernels.dispatch import njit
 
 
 def check_queue(calls: CallColumns) -> Violation | None:

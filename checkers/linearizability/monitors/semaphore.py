@@ -14,7 +14,7 @@ from numpy.typing import NDArray
 from splitbrain.checkers.linearizability.models import Semaphore
 from splitbrain.checkers.linearizability.monitors._calls import CallColumns, Violation
 from splitbrain.checkers.linearizability.monitors._switches import DOWN, UP, check_bounded_counters
-from splitbrain.harness.terminal import inflect
+from splitbrain.harness.support.terminal import inflect
 
 
 def check_semaphore(calls: CallColumns) -> Violation | None:

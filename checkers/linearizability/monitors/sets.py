@@ -46,7 +46,7 @@ from splitbrain.checkers.linearizability.monitors._switches import (
     check_bounded_counters,
 )
 from splitbrain.checkers.linearizability.monitors._values import assign_value_ids
-from splitbrain.harness.kernels.dispatch import njit
+from splitbrain.harness.support.kernels.dispatch import njit
 
 Moments = NDArray[np.int64]
 Positions = NDArray[np.int64]

@@ -58,7 +58,7 @@ from splitbrain.checkers.linearizability.monitors._trees import (
     range_argmax,
     set_leaf_value,
 )
-from splitbrain.harness.kernels.dispatch import njit
+from splitbrain.harness.support.kernels.dispatch import njit
 
 
 def check_stack(calls: CallColumns) -> Violation | None:

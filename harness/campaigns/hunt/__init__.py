@@ -19,5 +19,5 @@ progress    prints their progress
 nightly     the hunts of a night's plan
 obstacles   when a hunt stops because its trials do not start
 
-`harness.campaigns.night` runs the trials, and `harness.campaigns.index.hunt` sums them up.
+`harness.campaigns.night` runs the trials, and `harness.reading.index.hunt` sums them up.
 """

@@ -31,8 +31,8 @@ from splitbrain.harness.campaigns.hunt.open_failures import OpenFailureShare
 from splitbrain.harness.campaigns.hunt.policy import Activity, Row, Tier
 from splitbrain.harness.campaigns.hunt.space import TrialSpace
 from splitbrain.harness.campaigns.night.plan import PlanError, Trial
-from splitbrain.harness.judge.cells import judge_cell
-from splitbrain.harness.judge.hunts import find_deciding_cells
+from splitbrain.harness.reading.judge.cells import judge_cell
+from splitbrain.harness.reading.judge.hunts import find_deciding_cells
 from splitbrain.harness.run.capacity import UTILIZATION
 from splitbrain.harness.store import night
 from splitbrain.harness.store.checklist import Cell, ChecklistRecord, Mode, PlannedCell

@@ -27,8 +27,8 @@ from splitbrain.harness.campaigns.night.fault_removal import may_meet_need, remo
 from splitbrain.harness.campaigns.night.plan import PlanError, Trial, build_trial
 from splitbrain.harness.faults.plan import FaultPlan, NemesisError, PlannedFault
 from splitbrain.harness.faults.plan_text import format_plan
-from splitbrain.harness.kept.needs import split_label
 from splitbrain.harness.options import WrongOption, resolve
+from splitbrain.harness.reading.kept.needs import split_label
 from splitbrain.harness.records.standings import KeptRecord
 from splitbrain.harness.store import TestRecord
 from splitbrain.harness.store.kept_tally import sum_open_seconds, sum_run_seconds

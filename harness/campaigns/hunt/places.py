@@ -72,7 +72,7 @@ from splitbrain.harness.options import WrongOption, resolve
 from splitbrain.harness.store import FAILED, KEPT, StoreError, places
 from splitbrain.harness.store.night import EntryRecord, NightRecord, PlaceCoverage, read_plan
 from splitbrain.harness.store.places import PlaceRecord, PlaceTable, Route
-from splitbrain.harness.terminal import make_printable
+from splitbrain.harness.support.terminal import make_printable
 from splitbrain.nemesis.sampler import PlanSampler
 
 AIMED = "places"

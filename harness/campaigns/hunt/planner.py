@@ -22,7 +22,7 @@ from splitbrain.harness.campaigns.hunt.search import ACTIVITIES, Search
 from splitbrain.harness.campaigns.hunt.space import TrialSpace
 from splitbrain.harness.campaigns.night.demands import OVERHEAD_SECONDS, SWEEP_SECONDS, Demand
 from splitbrain.harness.campaigns.night.plan import Trial, parse_entry_options
-from splitbrain.harness.judge.doubts import SATURATION
+from splitbrain.harness.reading.judge.doubts import SATURATION
 from splitbrain.harness.store.night import EntryRecord, NightRecord
 from splitbrain.harness.worlds.catalogue import get_world_traits
 from splitbrain.harness.worlds.errors import SLOW_START

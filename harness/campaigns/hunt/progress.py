@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from splitbrain.harness import limits
-from splitbrain.harness.campaigns.index import hunt as result
-from splitbrain.harness.campaigns.index.failures import format_duration
+from splitbrain.harness.reading.index import hunt as result
+from splitbrain.harness.reading.index.failures import format_duration
 from splitbrain.harness.store.night import NightRecord, read_plan
-from splitbrain.harness.terminal import pluralize
+from splitbrain.harness.support.terminal import pluralize
 
 _SILENCE_SECONDS = 60.0
 

@@ -28,7 +28,7 @@ from splitbrain.harness.campaigns.night.plan import PlanError, Trial
 from splitbrain.harness.faults.kinds import REQUEST
 from splitbrain.harness.faults.plan import FaultPlan, Place, PlannedFault, Trigger
 from splitbrain.harness.faults.requests import CLIENT, KILL_CALLER, RequestPlace
-from splitbrain.harness.judge.cells import judge_cell
+from splitbrain.harness.reading.judge.cells import judge_cell
 from splitbrain.harness.store.night import NightRecord
 from splitbrain.nemesis.schedule import LEAD_IN
 

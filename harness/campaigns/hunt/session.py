@@ -9,8 +9,7 @@ from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing
 from pathlib import Path
 
-from splitbrain.harness import report, store
-from splitbrain.harness.campaigns import index
+from splitbrain.harness import store
 from splitbrain.harness.campaigns.hunt import durability
 from splitbrain.harness.campaigns.hunt.checklist import Checklist, create_checklist_record, read_last_tried
 from splitbrain.harness.campaigns.hunt.draw import draw_in_space
@@ -22,9 +21,6 @@ from splitbrain.harness.campaigns.hunt.progress import ProgressPrinter
 from splitbrain.harness.campaigns.hunt.scheduler import HuntScheduler
 from splitbrain.harness.campaigns.hunt.search import Search, collect_experience
 from splitbrain.harness.campaigns.hunt.space import TrialSpace
-from splitbrain.harness.campaigns.index import hunt as result
-from splitbrain.harness.campaigns.index.failures import FailureGroup, format_duration
-from splitbrain.harness.campaigns.index.problems import list_problems
 from splitbrain.harness.campaigns.keeping.sightings import publish_sightings
 from splitbrain.harness.campaigns.night.creation import read_kept_failures
 from splitbrain.harness.campaigns.night.plan import PlanError
@@ -33,12 +29,16 @@ from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.execution.warmup import CheckerWarmUpProcess
 from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.options import stored
-from splitbrain.harness.report.issue import write_issue
-from splitbrain.harness.report.issue_files import find_issue
+from splitbrain.harness.reading import index, report
+from splitbrain.harness.reading.index import hunt as result
+from splitbrain.harness.reading.index.failures import FailureGroup, format_duration
+from splitbrain.harness.reading.index.problems import list_problems
+from splitbrain.harness.reading.report.issue import write_issue
+from splitbrain.harness.reading.report.issue_files import find_issue
 from splitbrain.harness.store.checklist import Mode
 from splitbrain.harness.store.fallback import format_fallback_notices
 from splitbrain.harness.store.night import OUT_OF_TIME, HuntRecord, NightRecord, NightRecordWriter, PlanRecord
-from splitbrain.harness.terminal import pluralize
+from splitbrain.harness.support.terminal import pluralize
 from splitbrain.harness.workers.local import LocalPool
 from splitbrain.harness.workers.pool import WorkerPool
 

@@ -21,12 +21,12 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from splitbrain.harness.campaigns.keeping.borrowed_files import list_borrowed_files, uses_containers
-from splitbrain.harness.kept import FILE
-from splitbrain.harness.kept.entries import parse_entry, read_entry_text
 from splitbrain.harness.options import WrongOption
+from splitbrain.harness.reading.kept import FILE
+from splitbrain.harness.reading.kept.entries import parse_entry, read_entry_text
 from splitbrain.harness.records.system_files import is_system_file
 from splitbrain.harness.store import ownership
-from splitbrain.harness.terminal import make_printable
+from splitbrain.harness.support.terminal import make_printable
 
 
 @dataclass(frozen=True)

@@ -23,8 +23,8 @@ from typing import Any
 from splitbrain.harness import limits
 from splitbrain.harness.options import WrongOption
 from splitbrain.harness.run.named_files import SETUP_SUFFIXES, list_named_paths
+from splitbrain.harness.support.text_files import UnsupportedEncoding, read_text
 from splitbrain.harness.systems.described.traffic import TrafficKeys
-from splitbrain.harness.text_files import UnsupportedEncoding, read_text
 
 _CLIENT_KEYS = (*TrafficKeys.__struct_fields__, "leader", "version")
 _CONTAINER_FILE = re.compile(r".*(Dockerfile|Containerfile).*|.*\.ya?ml|\.dockerignore")

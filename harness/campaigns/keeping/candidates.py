@@ -35,7 +35,7 @@ from splitbrain.harness.faults.operations import is_fault_start, parse_fault_nam
 from splitbrain.harness.faults.plan import FaultPlan
 from splitbrain.harness.faults.plan_text import format_plan
 from splitbrain.harness.history import History
-from splitbrain.harness.kept.needs import label_planned_fault, label_step, may_match, split_label
+from splitbrain.harness.reading.kept.needs import label_planned_fault, label_step, may_match, split_label
 from splitbrain.harness.records.options import Roles
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.scenarios.fault_script import ScriptStep

@@ -11,8 +11,8 @@ import msgspec
 from splitbrain.harness import registry, store
 from splitbrain.harness.options import WrongOption
 from splitbrain.harness.scenarios.scenario import Scenario
-from splitbrain.harness.secrecy import note_secrets
 from splitbrain.harness.store import redaction
+from splitbrain.harness.support.secrecy import note_secrets
 from splitbrain.harness.systems import get_unknown_setting_error, is_setting
 from splitbrain.harness.worlds.catalogue import get_world_traits
 

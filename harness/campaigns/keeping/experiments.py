@@ -16,8 +16,8 @@ from splitbrain.harness.crash_images.image import is_image_file
 from splitbrain.harness.faults.kinds import get_fault_kind
 from splitbrain.harness.faults.operations import is_fault_start
 from splitbrain.harness.faults.plan import NemesisError
-from splitbrain.harness.kept.entries import list_project_directories
-from splitbrain.harness.kept.needs import label_step, may_match
+from splitbrain.harness.reading.kept.entries import list_project_directories
+from splitbrain.harness.reading.kept.needs import label_step, may_match
 from splitbrain.harness.records.standings import Needs
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.scenarios.fault_script import ELECTION, ScriptStep

@@ -41,8 +41,8 @@ from splitbrain.harness.faults.kinds.images import CrashImageRecord, DiskChange,
 from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.file_patterns import classify_file
 from splitbrain.harness.history import History
+from splitbrain.harness.reading.results import write_results_and_report
 from splitbrain.harness.records import formats
-from splitbrain.harness.results import write_results_and_report
 from splitbrain.harness.runner import Run, run_and_check, write_record
 from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.store.run_directory import CRASH_IMAGE

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from splitbrain.harness.campaigns.shrinking.steps import copy_with_steps, sum_step_delay_seconds
-from splitbrain.harness.kept.extent import Loss, compute_limit_seconds
+from splitbrain.harness.reading.kept.extent import Loss, compute_limit_seconds
 from splitbrain.harness.records.standings import Needs
 from splitbrain.harness.scenarios.scenario import Scenario
 

@@ -9,7 +9,6 @@ from itertools import product
 from pathlib import Path
 
 from splitbrain.harness import store
-from splitbrain.harness.campaigns.index.problems import find_problem
 from splitbrain.harness.campaigns.keeping.sightings import Sightings, collect_sightings, read_sightings
 from splitbrain.harness.campaigns.night import causes
 from splitbrain.harness.campaigns.shrinking.repeat_records import RepeatedFailure, is_in_store
@@ -19,12 +18,14 @@ from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
 from splitbrain.harness.faults.operations import SCRIPT
 from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import BrokenHistory, History
-from splitbrain.harness.kept.entries import KeptFailure, Route
-from splitbrain.harness.kept.extent import Loss, measure_extent
-from splitbrain.harness.kept.matching import is_anomaly, match_run
-from splitbrain.harness.kept.needs import are_needs_met, drop_wider_needs, label_step, name_effect
 from splitbrain.harness.options import WrongOption
 from splitbrain.harness.portable import read_runnable_record
+from splitbrain.harness.reading.index.problems import find_problem
+from splitbrain.harness.reading.kept.entries import KeptFailure, Route
+from splitbrain.harness.reading.kept.extent import Loss, measure_extent
+from splitbrain.harness.reading.kept.matching import is_anomaly, match_run
+from splitbrain.harness.reading.kept.needs import are_needs_met, drop_wider_needs, label_step, name_effect
+from splitbrain.harness.reading.report.embedded_run import is_restored
 from splitbrain.harness.records.failure_kinds import (
     CRASH,
     NOT_RECOVERED,
@@ -34,7 +35,6 @@ from splitbrain.harness.records.failure_kinds import (
     is_same_family,
     join_key,
 )
-from splitbrain.harness.report.embedded_run import is_restored
 from splitbrain.harness.store import Results, TestRecord, night, run_directory
 from splitbrain.harness.store.repeats import ControlResult
 

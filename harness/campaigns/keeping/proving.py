@@ -37,18 +37,18 @@ from splitbrain.harness.campaigns.keeping.experiments import (
 )
 from splitbrain.harness.campaigns.night.staleness import Project
 from splitbrain.harness.campaigns.shrinking.script_runs import compute_default_parallelism
-from splitbrain.harness.confirmation import RerunsCannotStart
 from splitbrain.harness.execution.pool import ExperimentPool, Observation
 from splitbrain.harness.faults.plan import NemesisError
-from splitbrain.harness.kept import FILE
-from splitbrain.harness.kept.entries import KeptFailure, Route, identify_system, select_entries
-from splitbrain.harness.kept.matching import match_run
-from splitbrain.harness.kept.needs import format_needs
-from splitbrain.harness.kept.proof import FIX_ERROR, count_required_runs, count_runs_at_rate
+from splitbrain.harness.reading.confirmation import RerunsCannotStart
+from splitbrain.harness.reading.kept import FILE
+from splitbrain.harness.reading.kept.entries import KeptFailure, Route, identify_system, select_entries
+from splitbrain.harness.reading.kept.matching import match_run
+from splitbrain.harness.reading.kept.needs import format_needs
+from splitbrain.harness.reading.kept.proof import FIX_ERROR, count_required_runs, count_runs_at_rate
 from splitbrain.harness.records.failure_kinds import format_title
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.store import StoreError
-from splitbrain.harness.terminal import pluralize
+from splitbrain.harness.support.terminal import pluralize
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.catalogue import get_world_traits
 

@@ -18,7 +18,7 @@ from splitbrain.harness.campaigns.shrinking.candidates import Candidate
 from splitbrain.harness.campaigns.shrinking.parallel import run_search
 from splitbrain.harness.campaigns.shrinking.search import Budget, Search
 from splitbrain.harness.execution.pool import ExperimentPool, Observation
-from splitbrain.harness.kept.needs import format_needs
+from splitbrain.harness.reading.kept.needs import format_needs
 from splitbrain.harness.workers.cutoff import compute_overtime_seconds
 
 _ATTEMPTS = 3

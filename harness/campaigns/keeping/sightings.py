@@ -12,13 +12,13 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.harness import store
-from splitbrain.harness.campaigns.index.failures import FailureGroup
-from splitbrain.harness.campaigns.index.problems import list_problems
 from splitbrain.harness.execution.pool import Labels, Observation
 from splitbrain.harness.history import BrokenHistory
-from splitbrain.harness.kept.extent import Loss
+from splitbrain.harness.reading.index.failures import FailureGroup
+from splitbrain.harness.reading.index.problems import list_problems
+from splitbrain.harness.reading.kept.extent import Loss
+from splitbrain.harness.reading.report import embedded_run
 from splitbrain.harness.records import formats
-from splitbrain.harness.report import embedded_run
 from splitbrain.harness.store import Outcome, StoreError, paths
 from splitbrain.harness.store.night import NightRecord, RunRecord
 

@@ -14,8 +14,8 @@ from splitbrain.harness.campaigns.keeping.problem import Problem
 from splitbrain.harness.campaigns.keeping.proving import RUNS_DIRECTORY
 from splitbrain.harness.campaigns.shrinking.repeat_records import is_in_store
 from splitbrain.harness.execution.pool import Observation
-from splitbrain.harness.kept.entries import KeptFailure
-from splitbrain.harness.kept.matching import match_run
+from splitbrain.harness.reading.kept.entries import KeptFailure
+from splitbrain.harness.reading.kept.matching import match_run
 
 
 def find_strays(

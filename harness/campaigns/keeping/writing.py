@@ -13,13 +13,13 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from splitbrain.harness.campaigns.keeping.experiments import Experiment
-from splitbrain.harness.kept import DIRECTORY, FILE, entries
-from splitbrain.harness.kept.entries import KeptFailure, Route
+from splitbrain.harness.reading.kept import DIRECTORY, FILE, entries
+from splitbrain.harness.reading.kept.entries import KeptFailure, Route
 from splitbrain.harness.records import formats
 from splitbrain.harness.records.failure_kinds import slugify
 from splitbrain.harness.records.system_files import is_system_file
 from splitbrain.harness.store import paths
-from splitbrain.harness.terminal import make_printable
+from splitbrain.harness.support.terminal import make_printable
 from splitbrain.harness.workers.interrupts import defer_ctrl_c
 
 _NAME_PART_MAX = 40

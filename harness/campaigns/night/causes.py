@@ -20,13 +20,13 @@ from msgspec.structs import replace
 
 from splitbrain.harness.faults.wording import format_nodes
 from splitbrain.harness.history import History
+from splitbrain.harness.reading.report.call_diagram import describe_faulted_call, find_nearest_faulted_call
+from splitbrain.harness.reading.report.fault_spans import list_fault_spans
+from splitbrain.harness.reading.report.findings import Finding, locate_failures
+from splitbrain.harness.reading.report.formatting import format_seconds
+from splitbrain.harness.reading.report.operation_table import list_rows
 from splitbrain.harness.records.failure_kinds import NOT_RECOVERED, get_kind, get_row, is_same_family
 from splitbrain.harness.records.run import FailureRecord
-from splitbrain.harness.report.call_diagram import describe_faulted_call, find_nearest_faulted_call
-from splitbrain.harness.report.fault_spans import list_fault_spans
-from splitbrain.harness.report.findings import Finding, locate_failures
-from splitbrain.harness.report.formatting import format_seconds
-from splitbrain.harness.report.operation_table import list_rows
 from splitbrain.harness.store import Results, signatures
 from splitbrain.harness.store.calls import Call
 

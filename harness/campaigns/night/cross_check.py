@@ -23,13 +23,13 @@ from msgspec.structs import replace
 from splitbrain.harness import assembly, store
 from splitbrain.harness.campaigns.night.fault_removal import remove_needed_faults
 from splitbrain.harness.campaigns.night.gate import Gate
-from splitbrain.harness.confirmation import judge_rerun
 from splitbrain.harness.faults.plan import NemesisError, PlannedFault
 from splitbrain.harness.faults.plan_text import format_plan, measure_time_limit
 from splitbrain.harness.faults.timeline import find_last_heal_time_ns, list_effective_faults
 from splitbrain.harness.history import History
-from splitbrain.harness.kept.needs import list_labels_before, split_label
 from splitbrain.harness.options.rerun import build_rerun_command
+from splitbrain.harness.reading.confirmation import judge_rerun
+from splitbrain.harness.reading.kept.needs import list_labels_before, split_label
 from splitbrain.harness.records.spec import Spec
 from splitbrain.harness.records.standings import CrossCheck
 from splitbrain.harness.run.control import remove_faults

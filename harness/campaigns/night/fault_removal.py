@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness.faults.kinds import KILL, get_fault_kind
 from splitbrain.harness.faults.plan import RELATIVE_ROLES, FaultOption, FaultPlan, Place, PlannedFault
-from splitbrain.harness.kept.needs import label_planned_fault, may_match, split_label
+from splitbrain.harness.reading.kept.needs import label_planned_fault, may_match, split_label
 from splitbrain.harness.records.options import Roles
 from splitbrain.harness.store import TestRecord
 

@@ -26,16 +26,16 @@ from splitbrain.harness.campaigns.night.trial import find_image_statistics
 from splitbrain.harness.execution.supervisors import ImageOrigin
 from splitbrain.harness.faults.operations import SCRIPT
 from splitbrain.harness.history import History
-from splitbrain.harness.kept import needs
-from splitbrain.harness.kept.entries import (
+from splitbrain.harness.reading.kept import needs
+from splitbrain.harness.reading.kept.entries import (
     KeptFailure,
     identify_system,
     is_orphan,
     load_nearby_entries,
     read_workload,
 )
-from splitbrain.harness.kept.matching import match_run
-from splitbrain.harness.kept.sightings import find_doubt, locate_losses
+from splitbrain.harness.reading.kept.matching import match_run
+from splitbrain.harness.reading.kept.sightings import find_doubt, locate_losses
 from splitbrain.harness.records.failure_kinds import get_kind
 from splitbrain.harness.records.standings import KeptRecord, Standing
 from splitbrain.harness.store import FAILED, KEPT, Results, TestRecord

@@ -9,7 +9,7 @@ import re
 from itertools import islice
 from pathlib import Path
 
-from splitbrain.harness.secrecy import Secrets, process
+from splitbrain.harness.support.secrecy import Secrets, process
 
 TEMPLATES_MAX = 500
 

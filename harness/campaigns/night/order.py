@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
-from splitbrain.harness.campaigns.index.claims import is_claim_test
+from splitbrain.harness.reading.index.claims import is_claim_test
 from splitbrain.harness.store import KEPT
 from splitbrain.harness.store.night import (
     FAILED_BEFORE,

@@ -48,7 +48,6 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from splitbrain.harness import assembly, limits, registry
-from splitbrain.harness.campaigns.index import claims
 from splitbrain.harness.campaigns.night.simulated_order import (
     MIXTURE,
     ROW_SEEDS,
@@ -56,7 +55,6 @@ from splitbrain.harness.campaigns.night.simulated_order import (
     deal_seeds,
     make_row,
 )
-from splitbrain.harness.durations import convert_to_seconds
 from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.faults.plan_files import is_plan_file, load_plan
 from splitbrain.harness.options import (
@@ -77,6 +75,7 @@ from splitbrain.harness.options import (
     validate,
 )
 from splitbrain.harness.options.fault_plans import describe_with_plan_line, read_plan_text
+from splitbrain.harness.reading.index import claims
 from splitbrain.harness.records.spec import PROJECT_FIELDS, Spec
 from splitbrain.harness.records.system_files import is_system_file
 from splitbrain.harness.registry import UnknownName
@@ -85,8 +84,9 @@ from splitbrain.harness.simulation.seeds import SweepPlan
 from splitbrain.harness.simulation.topologies import DRAWABLE_FIELDS
 from splitbrain.harness.store.checklist import MODES, Mode
 from splitbrain.harness.store.night import EntryRecord, PlanRecord
-from splitbrain.harness.terminal import make_printable
-from splitbrain.harness.text_files import InvalidToml, UnsupportedEncoding, parse_toml, read_text
+from splitbrain.harness.support.durations import convert_to_seconds
+from splitbrain.harness.support.terminal import make_printable
+from splitbrain.harness.support.text_files import InvalidToml, UnsupportedEncoding, parse_toml, read_text
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
 BUILT_IN = f"""\

@@ -42,10 +42,10 @@ from splitbrain.harness.campaigns.shrinking.repeat_records import RepeatedFailur
 from splitbrain.harness.campaigns.shrinking.script_extraction import extract_script
 from splitbrain.harness.campaigns.shrinking.script_runs import can_inject_script_faults
 from splitbrain.harness.campaigns.shrinking.search import Budget, Search
-from splitbrain.harness.confirmation import add_result, count_repeats, judge_rerun, judge_run
 from splitbrain.harness.faults.plan_text import has_turns
 from splitbrain.harness.faults.timeline import list_effective_faults
 from splitbrain.harness.history import BrokenHistory, History
+from splitbrain.harness.reading.confirmation import add_result, count_repeats, judge_rerun, judge_run
 from splitbrain.harness.run.control import remove_faults
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.store import TestRecord, calls, night, repeats

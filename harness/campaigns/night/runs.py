@@ -21,8 +21,7 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.harness import assembly, report, store
-from splitbrain.harness.campaigns import index
+from splitbrain.harness import assembly, store
 from splitbrain.harness.campaigns.night import trial
 from splitbrain.harness.campaigns.night.cross_check import JudgedRun, NoRerun, cross_check
 from splitbrain.harness.campaigns.night.gate import Gate
@@ -38,11 +37,11 @@ from splitbrain.harness.execution import (
 from splitbrain.harness.execution.supervisors import TerminalSupervisor
 from splitbrain.harness.history import History
 from splitbrain.harness.options import RunOptions, resolve
+from splitbrain.harness.reading import index, report
+from splitbrain.harness.reading.results import write_results_and_report
 from splitbrain.harness.records.run import CUT_OFF
-from splitbrain.harness.results import write_results_and_report
 from splitbrain.harness.runner import Run
 from splitbrain.harness.scenarios import scenario
-from splitbrain.harness.secrecy import Secrets
 from splitbrain.harness.store import ProblemRecord, Results, TestRecord, night
 from splitbrain.harness.store.night import EntryRecord, Role, RunRecord
 from splitbrain.harness.store.repeats import FaultSet
@@ -50,7 +49,8 @@ from splitbrain.harness.store.secret_index import load_secrets
 from splitbrain.harness.store.signatures import (
     shows_known_result,
 )
-from splitbrain.harness.terminal import make_printable
+from splitbrain.harness.support.secrecy import Secrets
+from splitbrain.harness.support.terminal import make_printable
 from splitbrain.harness.test import Test
 from splitbrain.harness.workers import cutoff
 from splitbrain.harness.workers.dask_counts import SharedCounts
@@ -236,7 +236,7 @@ class EntryRuns:
                 report.write(self.root / done.folder)
 
     def _describe_missing(self, run: RunRecord) -> str:
-        from splitbrain.harness.report import account, run_files, unfinished  # slow to import
+        from splitbrain.harness.reading.report import account, run_files, unfinished  # slow to import
 
         try:
             stored = run_files.load(self.root / str(run.folder))

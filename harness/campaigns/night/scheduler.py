@@ -7,7 +7,7 @@ Rules
 2. The next entry is the first of the plan that fits in the remaining time, with two exceptions. After a
    failure on real processes, the matching simulated entry goes next, because it can be shrunk. And a
    simulated entry, which needs a processor all the time, is paired with a real one, which hardly does.
-   Neither exception overtakes the test of a claim (`harness.campaigns.index.claims`).
+   Neither exception overtakes the test of a claim (`harness.reading.index.claims`).
 3. A worker's update is saved before the worker continues, so its death costs only its own entry.
 4. However the night ends, its workers end first, and the record has their states. If the night is killed, its
    workers die too, and `harness.store.night.read` reports them as interrupted.
@@ -35,12 +35,12 @@ from pathlib import Path
 from typing import TextIO
 
 from splitbrain.harness import store
-from splitbrain.harness.campaigns import index
-from splitbrain.harness.campaigns.index.claims import is_claim_test
 from splitbrain.harness.campaigns.night import plan, stalls
 from splitbrain.harness.campaigns.night.creation import read_kept_failures
 from splitbrain.harness.campaigns.night.demands import Demand
 from splitbrain.harness.campaigns.night.work import EntryJob
+from splitbrain.harness.reading import index
+from splitbrain.harness.reading.index.claims import is_claim_test
 from splitbrain.harness.simulation.sweep import RUNS_PER_PROCESS
 from splitbrain.harness.store import StoreError
 from splitbrain.harness.store.night import (

@@ -12,12 +12,12 @@ from collections.abc import Collection, Iterator
 from difflib import get_close_matches
 from typing import TYPE_CHECKING, NamedTuple
 
-from splitbrain.harness.kept import FILE
-from splitbrain.harness.kept.entries import KeptFailure, Route, is_orphan, read_workload
-from splitbrain.harness.kept.needs import split_label
+from splitbrain.harness.reading.kept import FILE
+from splitbrain.harness.reading.kept.entries import KeptFailure, Route, is_orphan, read_workload
+from splitbrain.harness.reading.kept.needs import split_label
 from splitbrain.harness.records.failure_kinds import KINDS, get_kind
 from splitbrain.harness.records.system_files import is_system_file
-from splitbrain.harness.secrecy import HIDDEN
+from splitbrain.harness.support.secrecy import HIDDEN
 
 if TYPE_CHECKING:
     from splitbrain.harness.systems.described.description import Description

@@ -13,7 +13,7 @@ from splitbrain.harness.campaigns.night.runs import record_outcome
 from splitbrain.harness.campaigns.night.simulated_order import build_seed_record, build_sweep_plan
 from splitbrain.harness.options import rerun, resolve
 from splitbrain.harness.portable import write_new_record
-from splitbrain.harness.results import write_results_and_report
+from splitbrain.harness.reading.results import write_results_and_report
 from splitbrain.harness.store import ProblemRecord, Results, TestRecord
 from splitbrain.harness.store.night import EntryRecord, RunRecord, TrialRecord
 from splitbrain.harness.store.signatures import list_keys

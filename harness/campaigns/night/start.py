@@ -9,12 +9,12 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import NoReturn
 
-from splitbrain.harness.campaigns import index
-from splitbrain.harness.campaigns.index import unstarted
-from splitbrain.harness.secrecy import hide_recent_secrets
-from splitbrain.harness.secrecy.context import redact_source
+from splitbrain.harness.reading import index
+from splitbrain.harness.reading.index import unstarted
 from splitbrain.harness.store import NewerFormat, check_directory_formats, night
 from splitbrain.harness.store.location import find_default_store
+from splitbrain.harness.support.secrecy import hide_recent_secrets
+from splitbrain.harness.support.secrecy.context import redact_source
 
 _WITHOUT_RUNS = (
     *("-h", "--help", "--version", "--list", "--co", "--collect-only", "--collectonly"),

@@ -26,7 +26,7 @@ from splitbrain.harness.campaigns.night.runs import EntryRuns, RunRequest
 from splitbrain.harness.campaigns.night.simulated_order import build_seed_record, build_sweep_plan
 from splitbrain.harness.campaigns.shrinking import shrink
 from splitbrain.harness.errors import describe_exception
-from splitbrain.harness.report.embedded_run import refresh_archive
+from splitbrain.harness.reading.report.embedded_run import refresh_archive
 from splitbrain.harness.scenarios import formatting, scenario
 from splitbrain.harness.simulation import sweep
 from splitbrain.harness.simulation.cores import CORES

@@ -14,7 +14,8 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
-from splitbrain.harness import report, store
+from splitbrain.harness import store
+from splitbrain.harness.reading import report
 from splitbrain.harness.store import StoreError, marking, places, public_files, repeats
 from splitbrain.harness.store.night import RunRecord
 from splitbrain.harness.workers.pool import RejectedResult

@@ -17,9 +17,9 @@ from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
 from splitbrain.harness.faults.places import add_service, read_notes
 from splitbrain.harness.faults.timeline import list_effective_faults, list_injected_faults
 from splitbrain.harness.history import History
-from splitbrain.harness.judge.cells import is_about_unserved_majority
-from splitbrain.harness.judge.exercise import find_exercise, is_idle, name_fault
-from splitbrain.harness.judge.losses import count_losses
+from splitbrain.harness.reading.judge.cells import is_about_unserved_majority
+from splitbrain.harness.reading.judge.exercise import find_exercise, is_idle, name_fault
+from splitbrain.harness.reading.judge.losses import count_losses
 from splitbrain.harness.records.availability import TESTED_ENTRIES, AvailabilityPromise
 from splitbrain.harness.records.options import map_services
 from splitbrain.harness.store import Results, StoreError, read, read_test_record, setup_record
@@ -108,7 +108,7 @@ def map_promised_entries(promise: AvailabilityPromise | None, results: Results) 
 
 def read_impact(directory: Path, results: Results) -> Impact:
     """Return what the clients saw in a cell's finished run."""
-    from splitbrain.harness.report.impact import measure_impact  # slow to import
+    from splitbrain.harness.reading.report.impact import measure_impact  # slow to import
 
     project = None
     if read_test_record(directory).compose:

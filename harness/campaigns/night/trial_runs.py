@@ -30,19 +30,19 @@ from splitbrain.harness.execution import (
 )
 from splitbrain.harness.execution.supervisors import TerminalSupervisor
 from splitbrain.harness.history import History
-from splitbrain.harness.judge.cells import accept_missing_failover
-from splitbrain.harness.judge.losses import count_losses, is_far_larger
+from splitbrain.harness.reading.judge.cells import accept_missing_failover
+from splitbrain.harness.reading.judge.losses import count_losses, is_far_larger
+from splitbrain.harness.reading.results import write_results_and_report
 from splitbrain.harness.records.failure_kinds import NOT_SET_UP
 from splitbrain.harness.records.options import Roles
 from splitbrain.harness.records.run import FailureRecord
 from splitbrain.harness.records.system_files import is_system_file
-from splitbrain.harness.results import write_results_and_report
 from splitbrain.harness.run.crowding import CpuLoadMonitor
-from splitbrain.harness.secrecy.process import hide_recent_secrets
 from splitbrain.harness.store import Results, TestRecord, calls
 from splitbrain.harness.store.coverage import collect_passing_findings
 from splitbrain.harness.store.night import RunRecord, read_plan
 from splitbrain.harness.store.signatures import list_keys, list_workload_symptoms
+from splitbrain.harness.support.secrecy.process import hide_recent_secrets
 from splitbrain.harness.systems.waiting import forward_waiting
 from splitbrain.harness.test import Test
 from splitbrain.harness.workers import cutoff

@@ -39,9 +39,9 @@ from splitbrain.harness.faults.plan_files import load_plan
 from splitbrain.harness.options import REAL_WORLD, RunOptions, parse_run_options, resolve
 from splitbrain.harness.records.standings import KeptRecord
 from splitbrain.harness.run.recorder import UnwritableHistory
-from splitbrain.harness.secrecy import hide_recent_secrets
 from splitbrain.harness.store import night
 from splitbrain.harness.store.night import EntryRecord, RunRecord
+from splitbrain.harness.support.secrecy import hide_recent_secrets
 from splitbrain.harness.workers import capacity, cutoff, pool
 from splitbrain.harness.workers.dask_counts import SharedCounts
 from splitbrain.harness.workers.local import LocalPool
@@ -257,9 +257,9 @@ def _preload_modules(workloads: Sequence[str], job: EntryJob) -> None:
     """
     from numba.core.registry import cpu_target
 
-    from splitbrain.harness.kernels import cache as cache  # only loads it
-    from splitbrain.harness.kernels import dispatch, location
-    from splitbrain.harness.report import pages
+    from splitbrain.harness.reading.report import pages
+    from splitbrain.harness.support.kernels import cache as cache  # only loads it
+    from splitbrain.harness.support.kernels import dispatch, location
 
     system, world = job.entry.system, job.entry.world
     dispatch.disable_interpreter()  # it would save no time, because Numba is loaded

@@ -17,7 +17,7 @@ from splitbrain.harness.faults.operations import is_fault_start
 from splitbrain.harness.faults.replayed import list_missed_faults, name_fault
 from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import History
-from splitbrain.harness.kept.needs import get_earliest_effect_seconds
+from splitbrain.harness.reading.kept.needs import get_earliest_effect_seconds
 from splitbrain.harness.scenarios.fault_script import LOG, ScriptStep
 from splitbrain.harness.scenarios.scenario import Scenario
 

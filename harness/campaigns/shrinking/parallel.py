@@ -10,8 +10,8 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 
 from splitbrain.harness.campaigns.shrinking.search import Rerun, Search
-from splitbrain.harness.confirmation import RerunsCannotStart
 from splitbrain.harness.execution.pool import ExperimentPool, Observation
+from splitbrain.harness.reading.confirmation import RerunsCannotStart
 
 _FAILED_STARTS_MAX = 3
 

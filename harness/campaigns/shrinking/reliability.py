@@ -25,7 +25,7 @@ from splitbrain.harness.campaigns.shrinking.script_runs import REPLAY_SECONDS, c
 from splitbrain.harness.campaigns.shrinking.search import Budget, Search
 from splitbrain.harness.campaigns.shrinking.steps import copy_with_steps, extend_to_active_faults, get_script
 from splitbrain.harness.campaigns.shrinking.variants import build_stress_test, interleave, list_variants
-from splitbrain.harness.confirmation import Repetition
+from splitbrain.harness.reading.confirmation import Repetition
 from splitbrain.harness.records.run import FailureRecord
 from splitbrain.harness.scenarios.fault_script import RecordedStep
 from splitbrain.harness.scenarios.scenario import Scenario

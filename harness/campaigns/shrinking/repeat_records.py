@@ -14,8 +14,9 @@ from typing import Self
 import msgspec
 from msgspec.structs import replace
 
-from splitbrain.harness import report, store
+from splitbrain.harness import store
 from splitbrain.harness.faults.operations import is_fault_start, parse_fault_name
+from splitbrain.harness.reading import report
 from splitbrain.harness.scenarios.scenario import Scenario, suggest_trust_flag
 from splitbrain.harness.store import night, paths, repeats
 from splitbrain.harness.store.repeats import FaultSet, Repeats

@@ -19,9 +19,9 @@ from splitbrain.harness.faults.plan import FaultPlan
 from splitbrain.harness.faults.plan_text import list_own_kinds, measure_time_limit, parse_plan
 from splitbrain.harness.faults.timeline import LEADER_TARGETS, find_last_heal_time_ns, list_injected_faults
 from splitbrain.harness.history import History
+from splitbrain.harness.reading.report.findings import locate_failures
 from splitbrain.harness.records.failure_kinds import ALLOWED_SUFFIX
 from splitbrain.harness.records.spec import PLACEMENT_FIELDS
-from splitbrain.harness.report.findings import locate_failures
 from splitbrain.harness.scenarios.fault_script import FaultScript, RecordedStep, ScriptStep, round_seconds
 from splitbrain.harness.scenarios.scenario import BrokenScenario, Scenario
 from splitbrain.harness.store import Results, TestRecord

@@ -32,7 +32,7 @@ from splitbrain.harness.scenarios.formatting import (
 )
 from splitbrain.harness.scenarios.scenario import Scenario
 from splitbrain.harness.store import redaction
-from splitbrain.harness.terminal import make_printable
+from splitbrain.harness.support.terminal import make_printable
 
 
 def format_script(scenario: Scenario) -> str:

@@ -21,8 +21,8 @@ from splitbrain.harness.campaigns.shrinking.steps import copy_with_counts, get_s
 from splitbrain.harness.execution import Destination, TrialSupervisor, has_not_passed, run_once_in_store
 from splitbrain.harness.execution.pool import JOBS_PER_PROCESS, ExperimentPool, Observation, delete_node_data
 from splitbrain.harness.history import History
-from splitbrain.harness.kept.entries import SCRIPT
-from splitbrain.harness.kept.needs import find_failure_seconds
+from splitbrain.harness.reading.kept.entries import SCRIPT
+from splitbrain.harness.reading.kept.needs import find_failure_seconds
 from splitbrain.harness.run.checking import needs_rerun_at_normal_speed
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.runner import Run

@@ -1,7 +1,7 @@
 """The search for the faults that a failure needs. It runs nothing, and has no clock.
 
 A hunt, `keep` and `shrink` each give it candidates and a `Budget`, perform the reruns that it chooses, and
-report the results. `harness.confirmation` says how a result counts.
+report the results. `harness.reading.confirmation` says how a result counts.
 
 Rules
 -----
@@ -29,7 +29,7 @@ from dataclasses import dataclass, field
 from itertools import takewhile
 
 from splitbrain.harness.campaigns.shrinking.candidates import Candidate
-from splitbrain.harness.confirmation import Repetition, RerunResult
+from splitbrain.harness.reading.confirmation import Repetition, RerunResult
 
 _FURTHER_FAILURES: list[RerunResult] = ["failed"] * 3
 """The "few more failures" of rule 2."""

@@ -17,7 +17,6 @@ from msgspec.structs import replace
 
 from splitbrain.harness.records import failure_kinds as kinds
 from splitbrain.harness.records.run import FAILED, ProblemRecord, Results
-from splitbrain.harness.secrecy import hide_recent_secrets
 from splitbrain.harness.store.failures import (
     Failure,
     identify_anomaly,
@@ -25,6 +24,7 @@ from splitbrain.harness.store.failures import (
     list_all_failures,
     list_problem_failures,
 )
+from splitbrain.harness.support.secrecy import hide_recent_secrets
 from splitbrain.harness.verdict import NEVER_RETURNED, NEVER_SEEN_AGAIN, Verdict
 
 _STALE_KEYS = (kinds.STALE_READ, "stale-update")

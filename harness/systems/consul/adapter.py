@@ -18,7 +18,7 @@ import msgspec
 
 from splitbrain.harness.records.availability import AvailabilityPromise
 from splitbrain.harness.records.known import KnownResult
-from splitbrain.harness.remedies import describe_missing_dependency
+from splitbrain.harness.support.remedies import describe_missing_dependency
 from splitbrain.harness.systems import MembershipBounds, Options, Promise
 from splitbrain.harness.systems.consul.search import SEARCH_SPACE
 from splitbrain.harness.systems.consul_api import promises as consul_promises

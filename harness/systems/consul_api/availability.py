@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from splitbrain.harness.durations import convert_to_seconds
+from splitbrain.harness.support.durations import convert_to_seconds
 from splitbrain.harness.systems import AvailabilityPromise, MembershipBounds, Options
 from splitbrain.harness.systems.consul_api.features import decode_settings
 from splitbrain.harness.systems.consul_api.timing import compute_max_leaderless_seconds

@@ -1,6 +1,7 @@
 """Hides a system file's credentials in what a system echoes, before the history or a message has it.
 
-The checkers see the result, so this is a part of the run. `harness.secrecy` cleans what is derived from it.
+The checkers see the result, so this is a part of the run. `harness.support.secrecy` cleans what is derived
+from it.
 """
 
 from __future__ import annotations

@@ -2,8 +2,8 @@
 
 Rules
 -----
-1. A doubted operation is `info`, so it never causes a finding. `harness.judge.responses` sees to it that it
-   does not make a pass either.
+1. A doubted operation is `info`, so it never causes a finding. `harness.reading.judge.responses` sees to it
+   that it does not make a pass either.
 2. Clients write integers. A read that returns a sentence has probably returned an error. Any other wrong
    value, such as another number or damaged bytes, is left to the checkers.
 3. The set-up may get errors too, so it learns only the best of several samples (`rehearsal`). Until then,

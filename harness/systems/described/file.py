@@ -11,6 +11,7 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness import limits
+from splitbrain.harness.support.text_files import InvalidToml, UnsupportedEncoding, parse_toml, read_text
 from splitbrain.harness.systems.described.administration import AdministrationKeys, read_administration
 from splitbrain.harness.systems.described.deployment import (
     DeploymentKeys,
@@ -29,7 +30,6 @@ from splitbrain.harness.systems.described.traffic import (
     read_traffic,
 )
 from splitbrain.harness.systems.described.unused import warn_of_idle_keys
-from splitbrain.harness.text_files import InvalidToml, UnsupportedEncoding, parse_toml, read_text
 
 
 class _OwnKeys(msgspec.Struct):

@@ -16,17 +16,17 @@ from typing import Any, Literal
 
 import msgspec
 
-from splitbrain.harness.durations import convert_to_seconds
 from splitbrain.harness.faults.survival import find_unknown_kind_error
 from splitbrain.harness.records.availability import NO_ERRORS_FOR, ONE, RESPONDS_WITHIN, OutageBound
+from splitbrain.harness.records.finding_rules import FindingRules, parse_finding_rules
 from splitbrain.harness.records.log_patterns import LogPatterns, compile_patterns
+from splitbrain.harness.support.durations import convert_to_seconds
 from splitbrain.harness.systems import AvailabilityPromise, Exemption, Promise
 from splitbrain.harness.systems.described.reading import (
     InvalidSystemFile,
     Reader,
 )
 from splitbrain.harness.systems.described.traffic import Traffic
-from splitbrain.harness.systems.finding_rules import FindingRules, parse_finding_rules
 from splitbrain.harness.workload_profile import find_profile
 
 _FAULTS = ("crash", "power cut", "failover")

@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
 
+from splitbrain.harness.support.waiting import require
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.described.actions import Action, Command
@@ -18,7 +19,6 @@ from splitbrain.harness.systems.described.responses import MISSING
 from splitbrain.harness.systems.described.templates import format_value
 from splitbrain.harness.systems.support.queries import use_client
 from splitbrain.harness.systems.system import LEADER_SECONDS
-from splitbrain.harness.waiting import require
 from splitbrain.harness.worlds import Cluster, SetupError
 
 _STRAGGLER_SECONDS = 0.5

@@ -22,7 +22,7 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness import remedies
+from splitbrain.harness.support import remedies
 from splitbrain.harness.systems.described.actions import Command
 from splitbrain.harness.systems.described.reading import Reader
 from splitbrain.harness.systems.described.service import Service

@@ -11,7 +11,7 @@ from typing import Annotated, Any, TypeVar
 
 import msgspec
 
-from splitbrain.harness.durations import convert_to_seconds
+from splitbrain.harness.support.durations import convert_to_seconds
 from splitbrain.harness.systems.described.actions import Action
 from splitbrain.harness.systems.described.credentials import collect_credentials
 from splitbrain.harness.systems.described.templates import (

@@ -19,12 +19,13 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness import remedies
 from splitbrain.harness.history import VersionedValue
 from splitbrain.harness.records import raft_logs
 from splitbrain.harness.records.availability import AvailabilityPromise
 from splitbrain.harness.records.known import KnownResult
 from splitbrain.harness.records.log_patterns import LogPatterns
+from splitbrain.harness.support import remedies
+from splitbrain.harness.support.waiting import Polls
 from splitbrain.harness.systems import Exemption, Options, Promise, System, await_nodes
 from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
 from splitbrain.harness.systems.etcd.client import EtcdKV
@@ -41,7 +42,6 @@ from splitbrain.harness.systems.support.settings import (
 )
 from splitbrain.harness.systems.support.streams import open_stream
 from splitbrain.harness.systems.unsettled import Unsettled, find_unsettled_node
-from splitbrain.harness.waiting import Polls
 from splitbrain.harness.worlds import Cluster, ClusterOfExistingNodes
 
 GUARANTEES = "etcd documentation, KV API guarantees"

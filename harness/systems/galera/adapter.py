@@ -13,7 +13,7 @@ from functools import partial
 from typing import Any
 
 from splitbrain.harness.records.known import KnownResult
-from splitbrain.harness.remedies import describe_missing_dependency
+from splitbrain.harness.support.remedies import describe_missing_dependency
 from splitbrain.harness.systems import Exemption, Options, Promise, System, await_nodes
 from splitbrain.harness.systems.clients import Refused
 from splitbrain.harness.systems.support.logins import read_login

@@ -21,7 +21,7 @@ from typing import Any
 
 from splitbrain.harness.records.known import KnownResult
 from splitbrain.harness.records.promises import ASYNCHRONOUS_REPLICATION
-from splitbrain.harness.remedies import describe_missing_dependency
+from splitbrain.harness.support.remedies import describe_missing_dependency
 from splitbrain.harness.systems import Exemption, Options, Promise, System, await_nodes
 from splitbrain.harness.systems.kafka import settings as kafka_settings
 from splitbrain.harness.systems.kafka.client import TOPIC, KafkaAdmin, KafkaClient

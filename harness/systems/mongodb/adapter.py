@@ -23,7 +23,8 @@ from typing import Any
 from splitbrain.harness import limits
 from splitbrain.harness.history import VersionedValue
 from splitbrain.harness.records.known import KnownResult
-from splitbrain.harness.remedies import describe_missing_dependency
+from splitbrain.harness.support.remedies import describe_missing_dependency
+from splitbrain.harness.support.waiting import Polls
 from splitbrain.harness.systems import Exemption, Options, Promise, System, format_log_tail
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.leadership import Leadership
@@ -37,7 +38,6 @@ from splitbrain.harness.systems.support.settings import (
     require_fresh_reads_of_lone_server,
 )
 from splitbrain.harness.systems.unsettled import Unsettled
-from splitbrain.harness.waiting import Polls
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.harness.worlds.endpoints import get_endpoints
 

@@ -19,8 +19,8 @@ from pymongo.errors import PyMongoError, ServerSelectionTimeoutError
 from pymongo.read_concern import ReadConcern
 from pymongo.write_concern import WriteConcern
 
+from splitbrain.harness.support.waiting import Polls
 from splitbrain.harness.systems.clients import ErrorCode, Indeterminate, Refused
-from splitbrain.harness.waiting import Polls
 
 DATABASE, COLLECTION = "splitbrain", "kv"
 COMMIT_SECONDS = 5.0

@@ -18,7 +18,8 @@ from splitbrain.harness import limits
 from splitbrain.harness.records.availability import AvailabilityPromise
 from splitbrain.harness.records.known import KnownResult
 from splitbrain.harness.records.promises import add_scheduling_margin
-from splitbrain.harness.remedies import describe_missing_dependency
+from splitbrain.harness.support.remedies import describe_missing_dependency
+from splitbrain.harness.support.waiting import Polls
 from splitbrain.harness.systems import Exemption, Options, Promise, System, await_nodes
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.leadership import Leadership
@@ -29,7 +30,6 @@ from splitbrain.harness.systems.nats.objects import REQUESTS
 from splitbrain.harness.systems.support.queries import use_client
 from splitbrain.harness.systems.support.settings import require_fresh_reads_of_lone_server
 from splitbrain.harness.systems.unsettled import Unsettled, find_unsettled_node
-from splitbrain.harness.waiting import Polls
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.harness.worlds.fast_loop import convert_real_to_loop_seconds
 

@@ -22,6 +22,7 @@ from typing import Any
 
 import msgspec
 
+from splitbrain.harness.support.waiting import require
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.nats.client import QUEUES, STREAM, connect
@@ -29,7 +30,6 @@ from splitbrain.harness.systems.nats.objects import PREFIXES, RECONFIGURED
 from splitbrain.harness.systems.nats.settings import MONITOR_PORT, get_replica_count
 from splitbrain.harness.systems.support.http import request_once
 from splitbrain.harness.systems.support.queries import query_nodes, use_client
-from splitbrain.harness.waiting import require
 from splitbrain.harness.worlds import Cluster
 
 MOVES = ("peer-removal", "scaling")

@@ -17,7 +17,7 @@ from typing import Any
 from splitbrain.harness.records.known import KnownResult
 from splitbrain.harness.records.log_patterns import LogPatterns
 from splitbrain.harness.records.promises import ASYNCHRONOUS_REPLICATION
-from splitbrain.harness.remedies import describe_missing_dependency
+from splitbrain.harness.support.remedies import describe_missing_dependency
 from splitbrain.harness.systems import Exemption, Options, Promise, await_nodes
 from splitbrain.harness.systems.clients import Refused
 from splitbrain.harness.systems.etcd.adapter import build_member_flags

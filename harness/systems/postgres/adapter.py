@@ -18,11 +18,12 @@ from glob import glob
 from posixpath import dirname
 from typing import Any
 
-from splitbrain.harness import remedies
 from splitbrain.harness.history import VersionedValue
 from splitbrain.harness.records.availability import AvailabilityPromise
 from splitbrain.harness.records.known import KnownResult
-from splitbrain.harness.remedies import describe_missing_dependency
+from splitbrain.harness.support import remedies
+from splitbrain.harness.support.remedies import describe_missing_dependency
+from splitbrain.harness.support.waiting import Polls
 from splitbrain.harness.systems import Exemption, Options, Promise, System
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.leadership import Leadership
@@ -36,7 +37,6 @@ from splitbrain.harness.systems.support.settings import (
     list_options_before_and_after_upgrade,
 )
 from splitbrain.harness.systems.unsettled import Unsettled, find_unsettled_node
-from splitbrain.harness.waiting import Polls
 from splitbrain.harness.worlds import Cluster, SetupError
 
 ISOLATION = "PostgreSQL documentation, 13.2 Transaction Isolation"

@@ -18,10 +18,10 @@ import msgspec
 
 from splitbrain import ROOT
 from splitbrain.harness.history import VersionedValue
-from splitbrain.harness.import_path import is_found_by_environment
 from splitbrain.harness.records import raft_logs
 from splitbrain.harness.records.availability import AvailabilityPromise
 from splitbrain.harness.records.log_patterns import LogPatterns
+from splitbrain.harness.support.import_path import is_found_by_environment
 from splitbrain.harness.systems import MembershipBounds, Options, Promise, System, await_nodes
 from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
 from splitbrain.harness.systems.consul_api import promises as consul_promises

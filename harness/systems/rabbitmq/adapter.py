@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness.records.known import KnownResult
 from splitbrain.harness.records.promises import ASYNCHRONOUS_REPLICATION
-from splitbrain.harness.remedies import describe_missing_dependency
+from splitbrain.harness.support.remedies import describe_missing_dependency
 from splitbrain.harness.systems import Exemption, Options, Promise, System, await_nodes
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.rabbitmq import settings as rabbitmq_settings

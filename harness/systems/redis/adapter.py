@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any
 from splitbrain.harness.records.known import KnownResult
 from splitbrain.harness.records.log_patterns import LogPatterns
 from splitbrain.harness.records.promises import ASYNCHRONOUS_REPLICATION, add_scheduling_margin
-from splitbrain.harness.remedies import describe_missing_dependency
+from splitbrain.harness.support.remedies import describe_missing_dependency
 from splitbrain.harness.systems import Exemption, Options, Promise, System
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.leadership import Leadership

@@ -15,7 +15,7 @@ from contextlib import suppress
 from functools import cache
 from typing import Any
 
-from splitbrain.harness.secrecy import note_secrets
+from splitbrain.harness.support.secrecy import note_secrets
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.support.streams import open_stream
 from splitbrain.harness.worlds import Cluster, ClusterOfContainers

@@ -18,7 +18,8 @@ from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness.records.known import KnownResult
 from splitbrain.harness.records.promises import add_scheduling_margin
-from splitbrain.harness.remedies import describe_missing_dependency
+from splitbrain.harness.support.remedies import describe_missing_dependency
+from splitbrain.harness.support.waiting import Polls
 from splitbrain.harness.systems import Options, Promise, await_nodes
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.redis import admin as redis_admin
@@ -42,7 +43,6 @@ from splitbrain.harness.systems.redis_cluster.topology import (
 from splitbrain.harness.systems.support.keys import KeyPrefixClient
 from splitbrain.harness.systems.support.settings import collect_setting_values
 from splitbrain.harness.systems.unsettled import NO_RESPONSE, Unsettled, find_unsettled_node
-from splitbrain.harness.waiting import Polls
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.harness.worlds.endpoints import USUAL, Endpoints, get_endpoints
 

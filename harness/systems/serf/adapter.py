@@ -11,7 +11,7 @@ from collections.abc import Mapping
 
 from splitbrain.harness.records.known import KnownResult
 from splitbrain.harness.records.promises import describe_membership_promise
-from splitbrain.harness.remedies import describe_missing_dependency
+from splitbrain.harness.support.remedies import describe_missing_dependency
 from splitbrain.harness.systems import MembershipBounds, Options, Promise, System
 from splitbrain.harness.systems.clients import Refused
 from splitbrain.harness.systems.unsettled import Unsettled, find_unsettled_node

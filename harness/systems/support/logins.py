@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from splitbrain.harness.secrecy import note_secrets
+from splitbrain.harness.support.secrecy import note_secrets
 from splitbrain.harness.worlds import Cluster, ClusterOfContainers
 
 

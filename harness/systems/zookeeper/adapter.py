@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Literal
 from splitbrain.harness.records.availability import AvailabilityPromise
 from splitbrain.harness.records.known import KnownResult
 from splitbrain.harness.records.promises import add_scheduling_margin
-from splitbrain.harness.remedies import describe_missing_dependency
+from splitbrain.harness.support.remedies import describe_missing_dependency
 from splitbrain.harness.systems import Exemption, Options, Promise, System
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.support.majorities import has_known_timing, promise_majority

@@ -20,7 +20,7 @@ from contextlib import suppress
 from functools import cache
 from typing import NamedTuple
 
-from splitbrain.harness import remedies
+from splitbrain.harness.support import remedies
 from splitbrain.harness.worlds.clocks import ptrace
 from splitbrain.harness.worlds.clocks.ptrace import (
     MINUS_ONE,

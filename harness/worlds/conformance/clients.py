@@ -77,7 +77,7 @@ async def a_client_with_sockets_of_its_own_reaches_every_node(probes: ProbeClien
     await asyncio.gather(*visits)
 
 
-@check("clients", "cut", name="a_client_is_cut_off_with_the_node_behind_which_it_stands_and_else_never")
+@check("clients", "cut")
 async def a_partition_affects_only_clients_placed_on_a_node(probes: ProbeClient) -> None:
     """Check that a partition cuts off a client created with `at=node`, but not one created without `at`."""
     await probes.start()
@@ -97,7 +97,7 @@ async def a_partition_affects_only_clients_placed_on_a_node(probes: ProbeClient)
     assert await behind.send_request("pid")
 
 
-@check("clients", "kill", name="a_client_behind_a_node_outlives_its_processes")
+@check("clients", "kill")
 async def a_client_placed_on_a_node_survives_a_kill(probes: ProbeClient) -> None:
     """Check that a client created with `at=node` still works after that node's process is killed."""
     await probes.start()
@@ -106,7 +106,7 @@ async def a_client_placed_on_a_node_survives_a_kill(probes: ProbeClient) -> None
     assert await client.send_request("pid")
 
 
-@check("clients", name="outcomes_arrive_as_they_are_and_bugs_with_their_place")
+@check("clients")
 async def client_exceptions_reach_the_caller(probes: ProbeClient) -> None:
     """Check that the exceptions of a client's methods reach the caller of its proxy.
 
@@ -126,7 +126,7 @@ async def client_exceptions_reach_the_caller(probes: ProbeClient) -> None:
     assert await client.send_request("pid"), "it goes on"
 
 
-@check("clients", name="a_client_that_hangs_holds_nobody_up")
+@check("clients")
 async def a_hanging_client_does_not_block_other_clients(probes: ProbeClient) -> None:
     """Check that a client that is stuck in a call blocks neither other clients nor its own `close`."""
     await probes.start("n1")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import statistics
 
-from splitbrain.harness.waiting import Polls
+from splitbrain.harness.support.waiting import Polls
 from splitbrain.harness.worlds import InjectionError, Link, Shape
 from splitbrain.harness.worlds.cluster import PacketCountingCluster
 from splitbrain.harness.worlds.conformance import suite
@@ -22,7 +22,7 @@ from splitbrain.harness.worlds.conformance.suite import (
 # --- Cut
 
 
-@check("cut", name="at_first_every_link_passes")
+@check("cut")
 async def all_links_work_initially(probes: ProbeClient) -> None:
     await probes.start()
     await probes.assert_only_links_work(set(ALL_LINKS))
@@ -56,7 +56,7 @@ async def a_cut_replaces_the_one_before(probes: ProbeClient) -> None:
     await probes.assert_only_links_work(set(ALL_LINKS) - {("n1", "n3")})
 
 
-@check("cut", name="a_heal_makes_every_link_whole")
+@check("cut")
 async def healing_restores_all_links(probes: ProbeClient) -> None:
     await probes.start()
     await probes.cluster.cut(ALL_LINKS)
@@ -99,7 +99,7 @@ async def clients_are_never_cut(probes: ProbeClient) -> None:
             assert await probes.ask(node, "pid")
 
 
-@check("cut", name="a_cut_outlasts_the_processes")
+@check("cut")
 async def a_partition_survives_process_restarts(probes: ProbeClient) -> None:
     await probes.start()
     await probes.cluster.cut([("n1", "n2")])
@@ -109,7 +109,7 @@ async def a_partition_survives_process_restarts(probes: ProbeClient) -> None:
     await probes.assert_only_links_work(set(ALL_LINKS) - {("n1", "n2")})
 
 
-@check("cut", name="a_cut_of_nodes_that_are_not_there_is_an_error_and_changes_nothing")
+@check("cut")
 async def cutting_an_unknown_link_fails_and_changes_nothing(probes: ProbeClient) -> None:
     await probes.start()
     await probes.cluster.cut([("n1", "n2")])
@@ -121,7 +121,7 @@ async def cutting_an_unknown_link_fails_and_changes_nothing(probes: ProbeClient)
 # --- Shapes
 
 
-@check("loss", "duplication", name="a_shape_changes_what_goes_over_the_named_directions_and_no_other")
+@check("loss", "duplication")
 async def loss_and_duplication_affect_only_the_given_links(probes: ProbeClient) -> None:
     await probes.start()
     await probes.cluster.shape({("n1", "n2"): Shape(lost=1.0), ("n2", "n3"): Shape(twice=1.0)})
@@ -148,7 +148,7 @@ async def late_datagrams_come_later_and_none_is_lost(probes: ProbeClient) -> Non
             pass
 
 
-@check("delay", name="ten_milliseconds_are_ten_and_links_that_are_not_shaped_pay_nothing")
+@check("delay")
 async def added_latency_is_accurate_and_spares_other_links(probes: ProbeClient) -> None:
     """Check that 10 ms of latency on one link add 10 ms to its round trip, and do not affect other links."""
     await probes.start()
@@ -184,7 +184,7 @@ async def _measure_round_trip_ms(probes: ProbeClient, name: str, pause_seconds: 
     return statistics.quantiles(times, n=10)[0]
 
 
-@check("loss", "duplication", "delay", name="streams_lose_nothing_to_a_shape")
+@check("loss", "duplication", "delay")
 async def tcp_delivers_everything_over_a_lossy_link(probes: ProbeClient) -> None:
     """Check that every message gets through a TCP connection over a lossy link.
 
@@ -233,7 +233,7 @@ async def a_link_may_be_shaped_and_cut_at_once(probes: ProbeClient) -> None:
     await probes.assert_only_links_work(set(ALL_LINKS) - {("n2", "n3")})
 
 
-@check("loss", "kill", name="a_shape_outlasts_the_processes")
+@check("loss", "kill")
 async def packet_loss_survives_process_restarts(probes: ProbeClient) -> None:
     await probes.start()
     await probes.cluster.kill("n1")
@@ -243,7 +243,7 @@ async def packet_loss_survives_process_restarts(probes: ProbeClient) -> None:
     await probes.assert_only_links_work(set(ALL_LINKS) - {("n1", "n2")})
 
 
-@check("loss", name="a_shape_of_links_that_are_not_there_is_an_error_and_changes_nothing")
+@check("loss")
 async def shaping_an_unknown_link_fails_and_changes_nothing(probes: ProbeClient) -> None:
     await probes.start()
     await probes.cluster.shape({("n1", "n2"): Shape(lost=1.0)})
@@ -280,7 +280,7 @@ async def _count_checksum_errors(probes: ProbeClient, node: str) -> int:
     return int(dict(zip(names, counts, strict=True))["InCsumErrors"])
 
 
-@check("jitter", name="jitter_makes_times_differ_and_lets_nothing_overtake")
+@check("jitter")
 async def jitter_varies_latency_without_reordering(probes: ProbeClient) -> None:
     await probes.start("n1", "n2")
     assert await probes.try_connect_nodes("n1", "s", "n2")
@@ -300,7 +300,7 @@ async def jitter_varies_latency_without_reordering(probes: ProbeClient) -> None:
             pass
 
 
-@check("bandwidth", name="a_slow_link_takes_as_long_as_it_must_one_way")
+@check("bandwidth")
 async def a_bandwidth_limit_slows_transfers(probes: ProbeClient) -> None:
     """Check that a bandwidth limit slows a transfer down to that rate, until it is removed."""
     await probes.start("n1", "n2")
@@ -324,7 +324,7 @@ async def a_bandwidth_limit_slows_transfers(probes: ProbeClient) -> None:
             pass
 
 
-@check("protocols", name="datagrams_or_streams_alone_may_be_lost")
+@check("protocols")
 async def packet_loss_can_be_limited_to_udp_or_tcp(probes: ProbeClient) -> None:
     """Check that packet loss can be limited to UDP, or to TCP."""
     await probes.start()
@@ -370,7 +370,7 @@ async def opening_a_held_link_delivers_what_waited(probes: ProbeClient) -> None:
     assert (await probes.ask("n2", "received")).get("waited") == DATAGRAMS
 
 
-@check("resets", name="a_reset_ends_the_streams_that_stand_and_no_others")
+@check("resets")
 async def reset_breaks_only_the_given_nodes_connections(probes: ProbeClient) -> None:
     """Check that `reset_tcp_connections` breaks the existing TCP connections between the given nodes, and no
     others."""

@@ -23,7 +23,7 @@ from splitbrain.harness.worlds.conformance.suite import (
 # --- Power
 
 
-@check("power", name="a_node_without_power_says_nothing_until_it_is_started_again")
+@check("power")
 async def a_powered_off_node_is_silent_until_restarted(probes: ProbeClient) -> None:
     await probes.start()
     async with probes.open_connection("n1") as (reader, _):
@@ -85,7 +85,7 @@ async def _take_loss(probes: ProbeClient, *, at_crash_points: bool) -> Mapping[s
 # --- Crash points
 
 
-@check("flush trap", name="a_trap_cuts_the_power_exactly_at_its_step")
+@check("flush trap")
 async def a_crash_point_cuts_power_at_the_given_sync_step(probes: ProbeClient) -> None:
     kept: dict[CrashStep, set[str]] = {"written": set(), "synced": set(), "sent": set()}
     await _forget_losses(probes)
@@ -127,7 +127,7 @@ async def _crash_during_sync(probes: ProbeClient, step: CrashStep) -> str:
     return left.removeprefix(before)
 
 
-@check("flush trap", name="a_trap_silences_its_node_before_anybody_hears_it_end")
+@check("flush trap")
 async def a_crash_point_does_not_close_connections(probes: ProbeClient) -> None:
     """Check that a power cut at a crash point makes the node silent, without closing its connections."""
     sprung = asyncio.Event()
@@ -144,7 +144,7 @@ async def a_crash_point_does_not_close_connections(probes: ProbeClient) -> None:
     assert await probes.is_silent("n1")
 
 
-@check("flush trap", name="a_trap_goes_when_it_is_cleared_and_with_its_process")
+@check("flush trap")
 async def clearing_or_process_exit_removes_a_crash_point(probes: ProbeClient) -> None:
     """Check that a crash point is removed by `clear_crash_points`, and also when the node's process exits."""
     sprung: list[str] = []
@@ -165,7 +165,7 @@ async def clearing_or_process_exit_removes_a_crash_point(probes: ProbeClient) ->
 # --- Disks that are lost or moved
 
 
-@check(name="what_is_on_a_disk_can_be_exchanged_and_lost")
+@check()
 async def disks_can_be_swapped_and_wiped(probes: ProbeClient) -> None:
     await probes.start("n1", "n2")
     await probes.ask("n1", "append", "first")
@@ -183,7 +183,7 @@ async def disks_can_be_swapped_and_wiped(probes: ProbeClient) -> None:
 # --- Clocks
 
 
-@check("clock offset", name="a_clock_is_as_far_off_as_it_is_set_and_others_are_not")
+@check("clock offset")
 async def a_clock_offset_applies_only_to_its_node(probes: ProbeClient) -> None:
     await probes.start()
     for offset in (100.0, -100.0, 0.0):
@@ -193,7 +193,7 @@ async def a_clock_offset_applies_only_to_its_node(probes: ProbeClient) -> None:
         assert abs(walls[2] - walls[1]) < suite.SILENCE_SECONDS
 
 
-@check("clock rate", "clock offset", name="a_monotonic_clock_goes_as_fast_as_it_is_set_and_never_back")
+@check("clock rate", "clock offset")
 async def a_monotonic_clock_runs_at_the_configured_rate(probes: ProbeClient) -> None:
     await probes.start("n1", "n2")
     for rate in (2.0, 0.5, 1.0):
@@ -206,7 +206,7 @@ async def a_monotonic_clock_runs_at_the_configured_rate(probes: ProbeClient) -> 
         assert abs(passed[0] - rate * passed[1]) < 0.1 * suite.SILENCE_SECONDS
 
 
-@check("clock offset", name="a_clock_stays_as_it_is_when_its_process_is_another")
+@check("clock offset")
 async def a_clock_offset_survives_a_process_restart(probes: ProbeClient) -> None:
     """Check that a clock skew still applies after the node's process is killed and restarted."""
     await probes.start("n1", "n2")
@@ -217,7 +217,7 @@ async def a_clock_offset_survives_a_process_restart(probes: ProbeClient) -> None
     assert abs(walls[0] - walls[1] - 100.0) < suite.SILENCE_SECONDS
 
 
-@check("clock drift", name="a_clock_that_drifts_is_further_off_the_longer_it_does")
+@check("clock drift")
 async def clock_drift_accumulates_over_time(probes: ProbeClient) -> None:
     await probes.start("n1", "n2")
     for drift in (0.5, -0.5):
@@ -234,7 +234,7 @@ async def _read_node_clocks(probes: ProbeClient) -> list[list[float]]:
     return [await probes.ask(node, "clocks") for node in ("n1", "n2")]
 
 
-@check("clock strobe", name="a_strobe_has_a_clock_jump_there_and_back")
+@check("clock strobe")
 async def a_strobe_alternates_between_true_and_shifted_time(probes: ProbeClient) -> None:
     """Check that `Skew.strobe` makes the wall clock alternate between the true time and a shifted time."""
     await probes.start("n1", "n2")
@@ -247,7 +247,7 @@ async def a_strobe_alternates_between_true_and_shifted_time(probes: ProbeClient)
             await asyncio.sleep(0.003)
 
 
-@check("clock reading", "clock offset", name="a_clock_is_read_as_the_node_has_it")
+@check("clock reading", "clock offset")
 async def read_clock_returns_the_applied_offset(probes: ProbeClient) -> None:
     """Check that `read_clock` returns the offset that `set_clock` applied."""
     await probes.start("n1")
@@ -262,7 +262,7 @@ async def read_clock_returns_the_applied_offset(probes: ProbeClient) -> None:
 # --- Disks
 
 
-@check("full disk", name="a_full_disk_takes_nothing_until_there_is_room_again")
+@check("full disk")
 async def a_full_disk_rejects_writes_until_healed(probes: ProbeClient) -> None:
     await probes.start("n1", "n2")
     assert await probes.ask("n1", "append", "before;") is None
@@ -275,7 +275,7 @@ async def a_full_disk_rejects_writes_until_healed(probes: ProbeClient) -> None:
     assert (await probes.ask("n1", "read")).endswith("after;")
 
 
-@check("failing disk", name="a_failing_disk_flushes_nothing_until_it_is_whole_again")
+@check("failing disk")
 async def a_failing_disk_fails_fsync_until_healed(probes: ProbeClient) -> None:
     await probes.start("n1", "n2")
     for node in ("n1", "n2"):
@@ -288,7 +288,7 @@ async def a_failing_disk_fails_fsync_until_healed(probes: ProbeClient) -> None:
     assert await probes.ask("n1", "sync") is None
 
 
-@check("read-only disk", name="a_read_only_disk_shows_what_it_has_and_takes_nothing")
+@check("read-only disk")
 async def a_read_only_disk_allows_reads_and_rejects_writes(probes: ProbeClient) -> None:
     await probes.start("n1", "n2")
     assert await probes.ask("n1", "append", "before;") is None
@@ -301,7 +301,7 @@ async def a_read_only_disk_allows_reads_and_rejects_writes(probes: ProbeClient) 
     assert await probes.ask("n1", "read") == "before;after;"
 
 
-@check("slow disk", name="a_slow_disk_takes_its_time_now_and_then")
+@check("slow disk")
 async def a_slow_disk_delays_some_fsyncs(probes: ProbeClient) -> None:
     await probes.start("n1", "n2")
     loop = asyncio.get_running_loop()
@@ -345,7 +345,7 @@ async def a_process_that_waits_for_a_stalled_disk_can_be_killed(probes: ProbeCli
     await asyncio.gather(flush, return_exceptions=True)
 
 
-@check("rotten disk", name="rot_changes_what_is_safe_on_the_disk_and_says_what")
+@check("rotten disk")
 async def bit_rot_corrupts_synced_data_and_is_reported(probes: ProbeClient) -> None:
     """Check that `inject_bit_rot` corrupts synced data, and returns a description of the damage."""
     await probes.start("n1")
@@ -362,7 +362,7 @@ async def bit_rot_corrupts_synced_data_and_is_reported(probes: ProbeClient) -> N
     assert len(left) == len(text)
 
 
-@check("misdirected disk", name="a_misdirected_sector_is_found_elsewhere_and_not_in_its_place")
+@check("misdirected disk")
 async def a_misdirected_write_moves_a_sector(probes: ProbeClient) -> None:
     await probes.start("n1")
     assert await probes.cluster.inject_misdirected_write("n1", "any") is None, (

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 
 from splitbrain.harness.faults.file_calls import ANY_FILE, CAPABILITY_BY_CALL, Call, SyscallFault
-from splitbrain.harness.waiting import Polls
+from splitbrain.harness.support.waiting import Polls
 from splitbrain.harness.worlds import (
     CAPABILITIES,
     NO_LIMITS,
@@ -69,7 +69,7 @@ async def files_that_are_written_to_a_node_can_be_read_from_it(probes: ProbeClie
     await assert_raises(FileNotFoundError, cluster.read("n2", "conf/settings"))
 
 
-@check("commands", name="a_process_finds_at_its_home_what_was_written_there")
+@check("commands")
 async def written_files_appear_in_the_home_directory(probes: ProbeClient) -> None:
     cluster = probes.cluster
     await cluster.write("n1", "conf/settings", b"one")
@@ -98,7 +98,7 @@ async def a_program_runs_as_the_user_that_was_named_and_owns_its_home(probes: Pr
     await assert_raises(SetupError, cluster.run("n1", ["true"], user="no such user"))
 
 
-@check("commands", name="a_program_that_goes_into_the_background_is_told_as_such")
+@check("commands")
 async def an_exit_record_mentions_background_processes(probes: ProbeClient) -> None:
     """Check that when a program exits and leaves a background process behind, its `Exit` record mentions
     that.
@@ -126,7 +126,7 @@ async def a_program_that_does_not_exist_is_an_error(probes: ProbeClient) -> None
     await probes.start("n1")
 
 
-@check(name="stop_lets_the_process_end_itself")
+@check()
 async def stop_lets_the_process_exit_gracefully(probes: ProbeClient) -> None:
     await probes.start("n1", "n2")
     await probes.cluster.stop("n1")
@@ -137,7 +137,7 @@ async def stop_lets_the_process_exit_gracefully(probes: ProbeClient) -> None:
     assert probes.cluster.is_process_running("n2")
 
 
-@check(name="stop_kills_what_does_not_end_itself")
+@check()
 async def stop_kills_a_process_that_ignores_sigterm(probes: ProbeClient) -> None:
     await probes.start("n1", arguments=["stubborn"])
     await probes.cluster.stop("n1", timeout=suite.SILENCE_SECONDS)
@@ -146,7 +146,7 @@ async def stop_kills_a_process_that_ignores_sigterm(probes: ProbeClient) -> None
     assert probes.cluster.exits == [Exit("n1", "killed by SIGKILL", expected=True)]
 
 
-@check(name="an_end_that_nobody_asked_for_is_reported_at_once")
+@check()
 async def a_crash_is_reported_as_an_unexpected_exit(probes: ProbeClient) -> None:
     """Check that a crash of a node's process is reported as an unexpected exit, with its status."""
     exits: asyncio.Queue[Exit] = asyncio.Queue()
@@ -165,7 +165,7 @@ async def a_crash_is_reported_as_an_unexpected_exit(probes: ProbeClient) -> None
     assert not probes.cluster.is_process_running("n1")
 
 
-@check("commands", name="a_command_runs_on_the_node_to_its_end")
+@check("commands")
 async def run_returns_the_commands_output_and_exit_code(probes: ProbeClient) -> None:
     script = "import sys; print('out'); print('err', file=sys.stderr); sys.exit(4)"
     python = probes.cluster.get_python_command("n1")
@@ -198,7 +198,7 @@ async def closing_ends_everything_and_may_be_repeated(probes: ProbeClient) -> No
     assert probes.cluster.get_log_path("n1").read_text() == "probe serves\nlast words\n"
 
 
-@check("commands", name="closing_ends_what_processes_left_running")
+@check("commands")
 async def closing_the_cluster_kills_background_processes(probes: ProbeClient) -> None:
     await probes.start("n1")
     await probes.ask("n1", "daemon")
@@ -208,7 +208,7 @@ async def closing_the_cluster_kills_background_processes(probes: ProbeClient) ->
         await assert_closed(reader)
 
 
-@check(name="a_world_does_what_it_says_and_refuses_the_rest")
+@check()
 async def a_cluster_rejects_unsupported_faults(probes: ProbeClient) -> None:
     cluster = probes.cluster
     assert cluster.capabilities <= CAPABILITIES.keys()
@@ -425,7 +425,7 @@ async def pausing_a_node_where_nothing_runs_is_an_error(probes: ProbeClient) -> 
 # --- Resource limits
 
 
-@check("few descriptors", "little memory", name="who_may_have_no_more_is_refused_it_until_there_is_plenty")
+@check("few descriptors", "little memory")
 async def memory_and_descriptor_limits_apply_until_removed(probes: ProbeClient) -> None:
     """Check that limits on memory and file descriptors make allocations and opens fail, until removed."""
     await probes.start("n1")
@@ -439,7 +439,7 @@ async def memory_and_descriptor_limits_apply_until_removed(probes: ProbeClient) 
         assert await send_probe_request(*stream, "allocate", 200)
 
 
-@check("little processor", "pause", name="who_has_little_of_the_processor_is_stopped_again_and_again")
+@check("little processor", "pause")
 async def a_cpu_limit_throttles_the_process_until_removed(probes: ProbeClient) -> None:
     """Check that a CPU limit stops and continues the process repeatedly, until it is removed."""
     await probes.start()
@@ -453,12 +453,7 @@ async def a_cpu_limit_throttles_the_process_until_removed(probes: ProbeClient) -
     assert await probes.ask("n1", "continuations") == before
 
 
-@check(
-    "little processor",
-    "pause",
-    "kill",
-    name="who_starts_after_a_kill_in_a_pause_can_have_little_of_the_processor",
-)
+@check("little processor", "pause", "kill")
 async def a_cpu_limit_works_after_pause_kill_and_restart(probes: ProbeClient) -> None:
     """Check that a CPU limit still works on a node that was paused, killed and restarted."""
     await probes.start("n1")

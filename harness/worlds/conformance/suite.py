@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from splitbrain.harness.waiting import Polls, wait_until
+from splitbrain.harness.support.waiting import Polls, wait_until
 from splitbrain.harness.worlds import Cluster, Link, World
 
 NODES = ("n1", "n2", "n3")
@@ -261,16 +261,15 @@ def list_applicable_checks(world: World, besides: Set[str] = frozenset()) -> lis
     return [one for one in CHECKS if one.needs <= world.capabilities | besides]
 
 
-def check(*needs: str, name: str | None = None) -> Callable[[Callable[[ProbeClient], Awaitable[None]]], None]:
+def check(*needs: str) -> Callable[[Callable[[ProbeClient], Awaitable[None]]], None]:
     """Return a decorator that registers a check for worlds that have all the capabilities in `needs`.
 
-    `name` is the check's public name, by default the function's. Users select and skip checks by that name,
-    so a function that is renamed after a release passes its old name here.
+    Users select and skip a check by its function's name.
     """
 
     def register_check(body: Callable[[ProbeClient], Awaitable[None]]) -> None:
         function_name = getattr(body, "__name__")  # noqa: B009 (Callable has no __name__)
-        CHECKS.append(ConformanceCheck(name or function_name, frozenset(needs), body))
+        CHECKS.append(ConformanceCheck(function_name, frozenset(needs), body))
 
     return register_check
 

@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 from splitbrain.harness.faults.file_calls import ANY_FILE, SyscallFault
-from splitbrain.harness.waiting import require
+from splitbrain.harness.support.waiting import require
 from splitbrain.harness.worlds import Skew, SyscallFaultCluster
 from splitbrain.harness.worlds.conformance import suite
 from splitbrain.harness.worlds.conformance.suite import DAEMON_PORT, ProbeClient, check, send_probe_request

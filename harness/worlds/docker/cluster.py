@@ -14,8 +14,8 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
-from splitbrain.harness import remedies
 from splitbrain.harness.faults.file_calls import SYSCALL_CAPABILITIES
+from splitbrain.harness.support import remedies
 from splitbrain.harness.worlds import DEFAULT_PACKAGES, CommandResult, SetupError, SystemOptions, fast_loop
 from splitbrain.harness.worlds.capabilities import REQUEST_FAULTS
 from splitbrain.harness.worlds.disk import fuse

@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.harness import limits
-from splitbrain.harness.terminal import make_printable
+from splitbrain.harness.support.terminal import make_printable
 from splitbrain.harness.worlds import CommandResult, InjectionError, SetupError, make_unsupported_error
 from splitbrain.harness.worlds.capabilities import NEW_ADDRESS
 from splitbrain.harness.worlds.docker import images, labels, storage

@@ -13,7 +13,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from splitbrain.harness.waiting import Polls
+from splitbrain.harness.support.waiting import Polls
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.docker import compose_secrets
 from splitbrain.harness.worlds.guarded import start_guarded

@@ -9,8 +9,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from splitbrain.harness.secrecy import note_public, note_secrets, note_variables
-from splitbrain.harness.secrecy.context import list_secrets
+from splitbrain.harness.support.secrecy import note_public, note_secrets, note_variables
+from splitbrain.harness.support.secrecy.context import list_secrets
 from splitbrain.harness.worlds.docker.compose_sources import read_variable
 
 _FILE_BYTES_MAX = 1 << 16

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from splitbrain.harness.limits import LimitExceeded
-from splitbrain.harness.text_files import UnsupportedEncoding, read_text
+from splitbrain.harness.support.text_files import UnsupportedEncoding, read_text
 from splitbrain.harness.worlds import SetupError
 
 # Both are in Compose's order of preference.

@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from splitbrain.harness.limits import LimitExceeded
-from splitbrain.harness.text_files import UnsupportedEncoding, read_text
+from splitbrain.harness.support.text_files import UnsupportedEncoding, read_text
 from splitbrain.harness.worlds import SetupError
 
 _TOKEN = re.compile(r"\*\*/?|\\.|\[(?:\\.|[^\]\\])+\]|.")

@@ -19,7 +19,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO, Any
 
-from splitbrain.harness import limits, remedies
+from splitbrain.harness import limits
+from splitbrain.harness.support import remedies
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.docker.contexts import read_current_context
 

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any, NoReturn
 
 from splitbrain.harness import limits
-from splitbrain.harness.waiting import Polls
+from splitbrain.harness.support.waiting import Polls
 from splitbrain.harness.worlds import BaseCluster, CommandResult, Exit, Link, SetupError, Shape
 from splitbrain.harness.worlds.endpoints import USUAL
 from splitbrain.harness.worlds.errors import InjectionError

@@ -7,7 +7,7 @@ import ssl
 import threading
 from typing import Any, NamedTuple
 
-from splitbrain.harness import remedies
+from splitbrain.harness.support import remedies
 from splitbrain.harness.worlds import SetupError
 
 MISSING_LIBRARY = (

@@ -31,7 +31,7 @@ from typing import Any
 
 from splitbrain import ROOT
 from splitbrain.harness import limits
-from splitbrain.harness.waiting import Polls, wait_until
+from splitbrain.harness.support.waiting import Polls, wait_until
 from splitbrain.harness.worlds import InjectionError, SetupError
 from splitbrain.harness.worlds.kubernetes import pods
 from splitbrain.harness.worlds.kubernetes.api import Api, ApiError, ExecStream

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 from typing import Any
 
-from splitbrain.harness.waiting import wait_until
+from splitbrain.harness.support.waiting import wait_until
 from splitbrain.harness.worlds import InjectionError, SetupError
 from splitbrain.harness.worlds.kubernetes import helper, pods
 from splitbrain.harness.worlds.kubernetes.logs import LogCopier

@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.harness.limits import LimitExceeded
-from splitbrain.harness.text_files import UnsupportedEncoding, read_text
+from splitbrain.harness.support.text_files import UnsupportedEncoding, read_text
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.kubernetes import keys, labels, memory, outside, pods, variables
 from splitbrain.harness.worlds.kubernetes.agent import GATE_FILE, PROBE_PORT

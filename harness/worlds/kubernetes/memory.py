@@ -10,7 +10,7 @@ from contextlib import suppress
 from decimal import Decimal
 from typing import Any
 
-from splitbrain.harness.waiting import Polls
+from splitbrain.harness.support.waiting import Polls
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.kubernetes import pods
 from splitbrain.harness.worlds.kubernetes.api import Api, ApiError

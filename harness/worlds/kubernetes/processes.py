@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from splitbrain.harness.waiting import Polls
+from splitbrain.harness.support.waiting import Polls
 
 _POLL_SECONDS = 0.005
 _SIGNAL_SECONDS = 10.0

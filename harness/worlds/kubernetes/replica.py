@@ -17,7 +17,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any
 
-from splitbrain.harness.waiting import wait_until
+from splitbrain.harness.support.waiting import wait_until
 from splitbrain.harness.worlds import Exit, InjectionError, SetupError
 from splitbrain.harness.worlds.kubernetes import helper, memory, pods
 from splitbrain.harness.worlds.kubernetes.api import Api

@@ -14,7 +14,7 @@ from http import HTTPStatus
 from typing import Any
 
 from splitbrain import ROOT
-from splitbrain.harness.waiting import wait_until
+from splitbrain.harness.support.waiting import wait_until
 from splitbrain.harness.worlds import InjectionError, SetupError
 from splitbrain.harness.worlds.kubernetes import helper, memory, permissions, pods
 from splitbrain.harness.worlds.kubernetes.api import Api, ApiError, call_in_background

@@ -9,7 +9,7 @@ from functools import cache
 from http import HTTPStatus
 from typing import Any
 
-from splitbrain.harness.secrecy import note_secrets, note_variables
+from splitbrain.harness.support.secrecy import note_secrets, note_variables
 from splitbrain.harness.worlds.kubernetes import pods
 from splitbrain.harness.worlds.kubernetes.api import Api, ApiError
 

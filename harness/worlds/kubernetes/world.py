@@ -9,7 +9,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any, TypeVar
 
-from splitbrain.harness import remedies
+from splitbrain.harness.support import remedies
 from splitbrain.harness.worlds import SetupError, fast_loop
 from splitbrain.harness.worlds.endpoints import Endpoints, parse_endpoints
 from splitbrain.harness.worlds.kubernetes import helper, pods

@@ -39,9 +39,10 @@ from typing import Any, NamedTuple, TypeVar
 from weakref import WeakSet
 
 from splitbrain import ROOT
-from splitbrain.harness import limits, remedies
+from splitbrain.harness import limits
 from splitbrain.harness.faults.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.records.node_files import FIXED_HOMES_PATH
+from splitbrain.harness.support import remedies
 from splitbrain.harness.worlds import (
     CommandResult,
     InjectionError,

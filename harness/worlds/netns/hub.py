@@ -52,7 +52,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, NoReturn, NotRequired, TypedDict
 
-from splitbrain.harness import remedies
+from splitbrain.harness.support import remedies
 from splitbrain.harness.worlds import linux
 from splitbrain.harness.worlds.netns import client_files, resolver
 from splitbrain.harness.worlds.netns.file_copy import FileCopy, Layer, list_bound_sockets

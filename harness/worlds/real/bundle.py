@@ -24,7 +24,7 @@ from functools import cache, partial
 from pathlib import Path
 
 from splitbrain import ROOT
-from splitbrain.harness import remedies
+from splitbrain.harness.support import remedies
 
 PREFIX = "/splitbrain"
 """The directory under which the bundle is installed in a third-party image."""

@@ -20,8 +20,9 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from splitbrain import ROOT
-from splitbrain.harness import limits, remedies
+from splitbrain.harness import limits
 from splitbrain.harness.faults.file_calls import SYSCALL_CAPABILITIES
+from splitbrain.harness.support import remedies
 from splitbrain.harness.worlds import (
     DEFAULT_PACKAGES,
     CommandResult,

@@ -5,7 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
-from splitbrain.harness import limits, text_files
+from splitbrain.harness import limits
+from splitbrain.harness.support import text_files
 from splitbrain.harness.worlds import SetupError
 
 FILE_BYTES_MAX = 1 << 20

@@ -19,7 +19,7 @@ from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
 from pathlib import Path
 from typing import Any
 
-from splitbrain.harness import remedies
+from splitbrain.harness.support import remedies
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.ssh import inventory_files, openssh, ssh_config
 from splitbrain.harness.worlds.ssh.host import Host

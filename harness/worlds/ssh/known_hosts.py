@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from splitbrain.harness.limits import LimitExceeded
-from splitbrain.harness.text_files import UnsupportedEncoding, read_text
+from splitbrain.harness.support.text_files import UnsupportedEncoding, read_text
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.ssh.host import Host
 from splitbrain.harness.worlds.ssh.ssh_config import matches_patterns

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any, NoReturn, TypeVar
 
 from splitbrain.harness import limits
-from splitbrain.harness.waiting import Polls
+from splitbrain.harness.support.waiting import Polls
 from splitbrain.harness.worlds.ssh import boot, watchdog
 from splitbrain.harness.worlds.ssh.connection import (
     CONNECT_SECONDS,

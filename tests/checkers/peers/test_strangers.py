@@ -9,7 +9,7 @@ import pytest
 
 from splitbrain.checkers.elle.cli import main as elle_py
 from splitbrain.harness import cli
-from splitbrain.harness.kernels.timing import COMPILING_MESSAGE
+from splitbrain.harness.support.kernels.timing import COMPILING_MESSAGE
 
 SPLITBRAIN, ELLE = "splitbrain check --model=", "elle-py -m "
 

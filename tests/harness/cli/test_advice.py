@@ -6,8 +6,8 @@ import shlex
 
 import pytest
 
-from splitbrain.harness.campaigns import index
 from splitbrain.harness.cli import main
+from splitbrain.harness.reading import index
 
 
 def history(path, operations):

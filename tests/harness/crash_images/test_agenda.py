@@ -16,10 +16,10 @@ from splitbrain.harness.crash_images.risk import Risk
 from splitbrain.harness.crash_images.search import ImageSearch
 from splitbrain.harness.crash_images.triage import Tally
 from splitbrain.harness.history import History, Op, encode
-from splitbrain.harness.judge.resumed import UNREAD, has_read_earlier_data
+from splitbrain.harness.reading.judge.resumed import UNREAD, has_read_earlier_data
+from splitbrain.harness.reading.report.image_coverage import describe_image_coverage
 from splitbrain.harness.records.node_files import JOURNAL
 from splitbrain.harness.records.options import Roles
-from splitbrain.harness.report.image_coverage import describe_image_coverage
 from splitbrain.harness.store import ProblemRecord, places
 from splitbrain.harness.store.night import ImageStatistics
 from splitbrain.harness.store.signatures import list_keys

@@ -14,7 +14,7 @@ import pytest
 BEGUN = """
 import os, sys, time
 from splitbrain.harness.execution import warmup
-from splitbrain.harness.kernels import cache
+from splitbrain.harness.support.kernels import cache
 from splitbrain.harness.execution.warmup import CheckerWarmUpProcess
 
 process = CheckerWarmUpProcess(["register"])

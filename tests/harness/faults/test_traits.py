@@ -33,7 +33,12 @@ SPECIFIC = {
         *("nemesis/named_plans.py", "nemesis/swarm.py", "nemesis/selection.py:build_package"),
     ),
     "the word names something else, such as a message, a plan or a checker": (
-        *("harness/worlds/", "harness/systems/", "harness/run/leaks.py", "checkers/elle/_clocks.py"),
+        *(
+            "harness/worlds/",
+            "harness/systems/",
+            "harness/reading/harms/leaks.py",
+            "checkers/elle/_clocks.py",
+        ),
         "harness/campaigns/hunt/experience.py:count_tries",
         "harness/campaigns/night/context.py",
         "harness/campaigns/night/trial.py",

@@ -14,8 +14,8 @@ from splitbrain.checkers.elle.cli import main as elle_py
 from splitbrain.harness import cli, limits
 from splitbrain.harness.history import formats, stored
 from splitbrain.harness.history.formats import read
-from splitbrain.harness.report import embedded_run
-from splitbrain.harness.terminal import make_printable
+from splitbrain.harness.reading.report import embedded_run
+from splitbrain.harness.support.terminal import make_printable
 from tests.harness.history.large_files import read_as_large
 
 FORMS = {

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness.history import BrokenHistory, History, Op, formats, lines, stored
 from splitbrain.harness.history.op import encode
-from splitbrain.harness.report.responses import list_response_forms
+from splitbrain.harness.reading.report.responses import list_response_forms
 from tests.harness.history.large_files import read_as_large
 
 SAMPLE = Path(__file__).parent / "inputs" / "history-format-3.jsonl"

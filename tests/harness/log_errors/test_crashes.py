@@ -10,8 +10,8 @@ import pytest
 
 from splitbrain.harness.campaigns.night.gate import Gate
 from splitbrain.harness.history import History
-from splitbrain.harness.judge.restarts import excuse_problem
 from splitbrain.harness.options import parse_run_options, resolve
+from splitbrain.harness.reading.judge.restarts import excuse_problem
 from splitbrain.harness.records.log_patterns import LogPatterns
 from splitbrain.harness.records.standings import KeptRecord
 from splitbrain.harness.run.checking import check_history_and_decide_outcome

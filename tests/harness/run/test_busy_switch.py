@@ -3,7 +3,7 @@
 import pytest
 
 from splitbrain.harness.history import History
-from splitbrain.harness.judge.judgement import judge_run
+from splitbrain.harness.reading.judge.judgement import judge_run
 from splitbrain.harness.run.checking import to_problem_record
 from splitbrain.harness.run.lateness import note_busy_switch
 from splitbrain.harness.run.problems import Problems

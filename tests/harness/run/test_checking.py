@@ -13,18 +13,19 @@ from typing import cast
 import pytest
 
 from splitbrain.checkers.faults import FaultEffectiveness
-from splitbrain.harness import report, store
+from splitbrain.harness import store
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.kernels.cache import COMPILATION
-from splitbrain.harness.kernels.timing import OVERHEAD
-from splitbrain.harness.results import write_results_and_report
+from splitbrain.harness.reading import report
+from splitbrain.harness.reading.judge.timed_checks import run_checker_with_timeout
+from splitbrain.harness.reading.results import write_results_and_report
 from splitbrain.harness.run.checking import (
     check_history_and_decide_outcome,
-    run_checker_with_timeout,
 )
 from splitbrain.harness.run.problems import Problem, ProblemKind
 from splitbrain.harness.scenarios.scenario import compute_failure_signature
 from splitbrain.harness.store import EXIT_CODES, Outcome
+from splitbrain.harness.support.kernels.cache import COMPILATION
+from splitbrain.harness.support.kernels.timing import OVERHEAD
 from splitbrain.harness.verdict import Evidence, Validity, Verdict
 
 HISTORY = History(
@@ -198,7 +199,7 @@ def test_a_checker_that_takes_too_long_is_unknown() -> None:
 
 
 def test_a_kernel_that_is_stuck_in_the_interpreter_times_out(monkeypatch) -> None:
-    monkeypatch.setattr("splitbrain.harness.run.checking._INTERPRETER_SECONDS_MAX", 0.05)
+    monkeypatch.setattr("splitbrain.harness.reading.judge.timed_checks._INTERPRETER_SECONDS_MAX", 0.05)
     released = threading.Event()
 
     def interpret_forever() -> Verdict:

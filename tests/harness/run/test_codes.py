@@ -15,9 +15,9 @@ from splitbrain.harness.execution import Destination, TestSupervisor, run_in_sto
 from splitbrain.harness.history import UNSUPPORTED, History, Op
 from splitbrain.harness.history.op import decode
 from splitbrain.harness.options import resolve
-from splitbrain.harness.report.findings import locate_failures
-from splitbrain.harness.report.formatting import build_headline
-from splitbrain.harness.results import write_results_and_report
+from splitbrain.harness.reading.report.findings import locate_failures
+from splitbrain.harness.reading.report.formatting import build_headline
+from splitbrain.harness.reading.results import write_results_and_report
 from splitbrain.harness.run.checking import check_history_and_decide_outcome
 from splitbrain.harness.runner import Run
 from splitbrain.harness.scenarios.scenario import compute_failure_signature

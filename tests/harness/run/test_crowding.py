@@ -12,9 +12,9 @@ from splitbrain.harness.campaigns.night import plan
 from splitbrain.harness.campaigns.night.context import TrialContext
 from splitbrain.harness.campaigns.night.work import EntryJob, EntryRunner
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.judge.doubts import CROWDED, OVERLOADED, downgrade_unreliable_verdict
 from splitbrain.harness.options import parse_options
 from splitbrain.harness.options.resolve import build_test_record
+from splitbrain.harness.reading.judge.doubts import CROWDED, OVERLOADED, downgrade_unreliable_verdict
 from splitbrain.harness.records.failure_kinds import format_title
 from splitbrain.harness.run.checking import check_history_on_shared_machine
 from splitbrain.harness.run.crowding import CpuLoadMonitor

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from splitbrain.harness.history import Op
-from splitbrain.harness.judge.restarts import judge_exit, report_early_starts
+from splitbrain.harness.reading.judge.restarts import judge_exit, report_early_starts
 from splitbrain.harness.records.exits import ExitRecord
 from splitbrain.harness.records.run import ProblemRecord
 from splitbrain.harness.run.exits import CrashTracker

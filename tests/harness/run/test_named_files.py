@@ -3,8 +3,8 @@
 import pytest
 
 from splitbrain.harness.run.named_files import collect_named_files
-from splitbrain.harness.secrecy import Secrets
-from splitbrain.harness.secrecy.code import hide_in_code
+from splitbrain.harness.support.secrecy import Secrets
+from splitbrain.harness.support.secrecy.code import hide_in_code
 
 
 def test_only_the_files_that_the_commands_need_are_collected(tmp_path):

@@ -8,7 +8,7 @@ import pytest
 
 from benchmarks.judgement.planted.planted_server import Behaviour
 from splitbrain.harness import store
-from splitbrain.harness.judge.restarts import judge_exit
+from splitbrain.harness.reading.judge.restarts import judge_exit
 from splitbrain.harness.records.exits import ExitPeriod, ExitRecord
 from splitbrain.harness.run.planned_exits import compare_exits
 from splitbrain.harness.run.problems import Problem

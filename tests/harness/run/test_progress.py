@@ -9,9 +9,9 @@ import time
 import pytest
 
 from splitbrain.harness.history import NEMESIS, Op
-from splitbrain.harness.kernels.cache import COMPILATION, CompilationTimeTracker
 from splitbrain.harness.run.compilation_progress import show_compilation_progress
 from splitbrain.harness.run.progress import ProgressDisplay
+from splitbrain.harness.support.kernels.cache import COMPILATION, CompilationTimeTracker
 from splitbrain.harness.test import FaultChartStyle
 
 
@@ -79,7 +79,7 @@ def test_whoever_waits_for_kernels_is_told_how_many_are_done(monkeypatch: pytest
         try:
             for done in (7, 8):
                 monkeypatch.setattr(
-                    "splitbrain.harness.kernels.cache.count_compiled_kernels", lambda done=done: done
+                    "splitbrain.harness.support.kernels.cache.count_compiled_kernels", lambda done=done: done
                 )
                 deadline = time.monotonic() + 10
                 while f"register  compiling kernels: {done} done" not in told.getvalue():

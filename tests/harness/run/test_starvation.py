@@ -9,7 +9,7 @@ from splitbrain.checkers.evidence.checker import EvidenceForPass
 from splitbrain.checkers.evidence.operations import OperationsRecover
 from splitbrain.checkers.promised_service import PromisedService
 from splitbrain.checkers.service import ServiceOverTime
-from splitbrain.harness.judge.doubts import CROWDED, OVERLOADED
+from splitbrain.harness.reading.judge.doubts import CROWDED, OVERLOADED
 from splitbrain.harness.records.availability import AvailabilityPromise
 from splitbrain.harness.run.checking import check_history_on_shared_machine
 from splitbrain.harness.run.crowding import CpuLoadMonitor

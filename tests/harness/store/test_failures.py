@@ -9,19 +9,20 @@ import msgspec
 import pytest
 
 from splitbrain import ROOT
-from splitbrain.harness import report, store
-from splitbrain.harness.campaigns.index import digests
-from splitbrain.harness.campaigns.index.bugs import collect_bugs_with_status
-from splitbrain.harness.campaigns.index.nights import read_store
+from splitbrain.harness import store
 from splitbrain.harness.campaigns.shrinking.repeat_records import identify_fault_set
 from splitbrain.harness.campaigns.shrinking.shrink import shrink
 from splitbrain.harness.cli import machine_output
 from splitbrain.harness.log_errors.record import LoggedError
+from splitbrain.harness.reading import report
+from splitbrain.harness.reading.index import digests
+from splitbrain.harness.reading.index.bugs import collect_bugs_with_status
+from splitbrain.harness.reading.index.nights import read_store
+from splitbrain.harness.reading.report.formatting import build_headline
 from splitbrain.harness.records import formats
 from splitbrain.harness.records.exits import ExitRecord
 from splitbrain.harness.records.failure_kinds import KINDS, KINDS_BY_SOURCE, format_title, get_rank, is_key
 from splitbrain.harness.records.known import KnownResult
-from splitbrain.harness.report.formatting import build_headline
 from splitbrain.harness.scenarios.replay import describe_replay_outcome, replay
 from splitbrain.harness.scenarios.scenario import Scenario, read, simulate
 from splitbrain.harness.scenarios.script import Invocation

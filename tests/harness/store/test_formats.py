@@ -7,11 +7,12 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from splitbrain.harness import report, store
+from splitbrain.harness import store
 from splitbrain.harness.cli import main
 from splitbrain.harness.faults import places
+from splitbrain.harness.reading import report
+from splitbrain.harness.reading.report import embedded_run
 from splitbrain.harness.records import formats
-from splitbrain.harness.report import embedded_run
 from splitbrain.harness.store import night
 
 SAMPLE = Path(__file__).parents[1] / "execution" / "stored" / "replay-format-4"

@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness import store
-from splitbrain.harness.campaigns import index
-from splitbrain.harness.campaigns.index import digests, nights
 from splitbrain.harness.cli import main
 from splitbrain.harness.options import list_non_default_arguments, parse_run_options
+from splitbrain.harness.reading import index
+from splitbrain.harness.reading.index import digests, nights
 from splitbrain.harness.store import marking, ownership, places
 from splitbrain.harness.store.location import find_default_store
 

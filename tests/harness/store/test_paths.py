@@ -9,10 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness import report, store
-from splitbrain.harness.campaigns.index import digests
+from splitbrain.harness import store
 from splitbrain.harness.cli import main
-from splitbrain.harness.report import embedded_run, run_files
+from splitbrain.harness.reading import report
+from splitbrain.harness.reading.index import digests
+from splitbrain.harness.reading.report import embedded_run, run_files
 from splitbrain.harness.store import night
 
 SAMPLE = Path(__file__).parents[1] / "execution" / "stored" / "replay-format-2"

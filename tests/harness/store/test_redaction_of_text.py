@@ -2,7 +2,12 @@
 
 import pytest
 
-from splitbrain.harness.secrecy.context import find_marked_values, list_secrets, redact_source, replace_spans
+from splitbrain.harness.support.secrecy.context import (
+    find_marked_values,
+    list_secrets,
+    redact_source,
+    replace_spans,
+)
 
 IN_LOGS = [
     "app:hunter2@tcp(db:3306)/shop",

@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.campaigns.index import digests
 from splitbrain.harness.cli import main
+from splitbrain.harness.reading.index import digests
 from tests.support.releases import copy_release
 
 MISSING, DELETED = "missing-ids:listed", "deleted-ids:listed"

@@ -8,13 +8,13 @@ import msgspec
 import pytest
 
 from splitbrain.checkers.invariant import FinalChecks
-from splitbrain.harness.campaigns.index import digests
 from splitbrain.harness.cli import main
 from splitbrain.harness.crash_images import image
 from splitbrain.harness.faults import places as place_notes
 from splitbrain.harness.faults.operations import list_leader_answers
 from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import History
+from splitbrain.harness.reading.index import digests
 from splitbrain.harness.records.failure_kinds import format_title, is_key
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.store import (

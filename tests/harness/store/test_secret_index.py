@@ -11,12 +11,12 @@ from splitbrain.harness import store
 from splitbrain.harness.cli.dispatch import main
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.history.op import decode_lines, encode
-from splitbrain.harness.report import run_files
+from splitbrain.harness.reading.report import run_files
 from splitbrain.harness.scenarios.formatting import format_as_pytest_test
 from splitbrain.harness.scenarios.scenario import Scenario
-from splitbrain.harness.secrecy import Secrets
 from splitbrain.harness.store import redaction, secret_index
 from splitbrain.harness.store.public_files import PublicFiles
+from splitbrain.harness.support.secrecy import Secrets
 
 VALUES = ["tangerine", 'Zq"4711x', "Tk9Qw8Er7Ty6Ui5Op4"]
 SAMPLE = Path(__file__).with_name("secrets-format-1")

@@ -6,7 +6,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from splitbrain.harness.report import run_files
+from splitbrain.harness.reading.report import run_files
 from splitbrain.harness.store.errors import NewerFormat
 from splitbrain.harness.store.setup_record import FILE, SecretPosition, SetupRecord, read_secrets
 

@@ -10,14 +10,15 @@ import msgspec
 import pytest
 
 from splitbrain import ROOT
-from splitbrain.harness import report, store
-from splitbrain.harness.campaigns.index import digests
+from splitbrain.harness import store
 from splitbrain.harness.cli import main
 from splitbrain.harness.crash_images import image
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.kept import entries
+from splitbrain.harness.reading import report
+from splitbrain.harness.reading.index import digests
+from splitbrain.harness.reading.kept import entries
+from splitbrain.harness.reading.report import embedded_run, run_files
 from splitbrain.harness.records import formats
-from splitbrain.harness.report import embedded_run, run_files
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.store import night, places
 from splitbrain.harness.store.upgrade import upgrade

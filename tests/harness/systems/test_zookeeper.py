@@ -14,7 +14,7 @@ import pytest
 from splitbrain.harness import registry, store
 from splitbrain.harness.assembly import build_in_process_checkers
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.report.log_times import read_timestamp
+from splitbrain.harness.reading.report.log_times import read_timestamp
 from splitbrain.harness.scenarios.scenario import Scenario
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Indeterminate, Refused

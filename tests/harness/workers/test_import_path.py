@@ -5,11 +5,11 @@ import sys
 
 import pytest
 
-from splitbrain.harness.import_path import build_worker_environment
+from splitbrain.harness.support.import_path import build_worker_environment
 
 WORKER = """
 import os, only_in_the_scheduler
-from splitbrain.harness.import_path import restore_user_pythonpath
+from splitbrain.harness.support.import_path import restore_user_pythonpath
 restore_user_pythonpath()
 print(os.environ.get("PYTHONPATH"))
 """

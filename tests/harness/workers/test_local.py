@@ -9,7 +9,7 @@ from contextlib import closing
 import psutil
 import pytest
 
-from splitbrain.harness.import_path import build_worker_environment
+from splitbrain.harness.support.import_path import build_worker_environment
 from splitbrain.harness.workers.local import LocalPool
 from splitbrain.harness.workers.pool import JobGroup
 from tests.harness.workers.jobs import CleanUp, Print, ReportPid, preload_nothing

@@ -10,7 +10,7 @@ from contextlib import ExitStack, closing, suppress
 import psutil
 import pytest
 
-from splitbrain.harness.import_path import build_worker_environment
+from splitbrain.harness.support.import_path import build_worker_environment
 from splitbrain.harness.workers.local import LocalPool
 from splitbrain.harness.workers.pool import JobGroup, Stall
 from tests.harness.workers.jobs import (

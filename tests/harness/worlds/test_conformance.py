@@ -94,11 +94,11 @@ def forgets_data_at_a_start(cluster: NetnsCluster) -> None:
     [
         (cuts_both_ways, "a_cut_drops_the_named_directions_and_no_other"),
         (adds_to_the_cut_before, "a_cut_replaces_the_one_before"),
-        (heals_nothing, "a_heal_makes_every_link_whole"),
+        (heals_nothing, "healing_restores_all_links"),
         (kills_the_process_and_not_its_daemons, "kill_reaches_daemons_that_ignore_every_signal_they_can"),
         (only_says_that_it_pauses, "a_paused_node_is_silent_and_answers_when_resumed"),
-        (stops_without_asking, "stop_lets_the_process_end_itself"),
-        (takes_every_end_for_wanted, "an_end_that_nobody_asked_for_is_reported_at_once"),
+        (stops_without_asking, "stop_lets_the_process_exit_gracefully"),
+        (takes_every_end_for_wanted, "a_crash_is_reported_as_an_unexpected_exit"),
         (forgets_data_at_a_start, "data_survives_a_kill"),
     ],
 )
@@ -137,9 +137,9 @@ def test_a_world_is_only_asked_for_what_it_says_it_can_do_and_must_refuse_the_re
         raise SetupError("this world cannot cut")
 
     checks = {check.name: check for check in conformance.list_applicable_checks(WithoutCuts())}
-    assert "a_heal_makes_every_link_whole" not in checks
+    assert "healing_restores_all_links" not in checks
     assert "data_survives_a_kill" in checks
-    truthful = checks["a_world_does_what_it_says_and_refuses_the_rest"]
+    truthful = checks["a_cluster_rejects_unsupported_faults"]
     refuses = True
     asyncio.run(truthful(WithoutCuts(), tmp_path))
     refuses = False

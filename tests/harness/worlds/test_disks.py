@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from splitbrain.harness import remedies
+from splitbrain.harness.support import remedies
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.redis.adapter import build_start_script
 from splitbrain.harness.worlds import conformance

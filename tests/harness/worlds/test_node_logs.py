@@ -6,8 +6,8 @@ import sys
 import pytest
 
 from splitbrain.harness import limits, registry
+from splitbrain.harness.reading.report import run_files
 from splitbrain.harness.records import node_files
-from splitbrain.harness.report import run_files
 from tests.support.privileges import require_real_processes
 
 LIMIT = 1 << 16

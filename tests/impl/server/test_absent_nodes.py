@@ -5,9 +5,9 @@ import json
 import pytest
 
 from splitbrain import start_cluster
-from splitbrain.harness.campaigns.index.claims import LONG_ABSENCE
 from splitbrain.harness.campaigns.night import plan
 from splitbrain.harness.campaigns.night.simulated_order import GATE_SEED
+from splitbrain.harness.reading.index.claims import LONG_ABSENCE
 from splitbrain.harness.simulation.seeds import run_seed
 
 PLAIN = {"world": "sim", "seed": 1}

@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.campaigns.hunt.nightly import create_hunt_records
-from splitbrain.harness.campaigns.index.checklist import build_checklist_table
 from splitbrain.harness.campaigns.night import plan
+from splitbrain.harness.reading.index.checklist import build_checklist_table
 from splitbrain.harness.store import night
 from splitbrain.harness.store.checklist import Cell
 from splitbrain.harness.store.night import MeasuredLoad, read_plan

@@ -14,9 +14,9 @@ import msgspec
 import pytest
 
 from splitbrain.harness import store
-from splitbrain.harness.campaigns.index.hunt import _group_names_by_reason, summarize
 from splitbrain.harness.campaigns.night.work import EntryRunner
 from splitbrain.harness.cli import main
+from splitbrain.harness.reading.index.hunt import _group_names_by_reason, summarize
 from splitbrain.harness.records import formats
 from splitbrain.harness.records.failure_kinds import LACKS_EVIDENCE, NOT_SET_UP, format_title
 from splitbrain.harness.store import night as record

@@ -10,8 +10,6 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness import assembly, runner, store
-from splitbrain.harness.campaigns.index.hunt import format_summary, summarize
-from splitbrain.harness.campaigns.index.reasons import describe_reason
 from splitbrain.harness.campaigns.night import plan
 from splitbrain.harness.campaigns.night.context import TrialContext
 from splitbrain.harness.campaigns.night.runs import _find_repeating_error
@@ -19,17 +17,19 @@ from splitbrain.harness.campaigns.night.work import EntryJob
 from splitbrain.harness.crash_images import search
 from splitbrain.harness.crash_images.triage import Triage
 from splitbrain.harness.history import COMPARE, NEMESIS, History, Op
-from splitbrain.harness.judge import hunts
-from splitbrain.harness.judge.judgement import judge_run
-from splitbrain.harness.judge.nights import judge_night
 from splitbrain.harness.options import parse_run_options, resolve
+from splitbrain.harness.reading.index.hunt import format_summary, summarize
+from splitbrain.harness.reading.index.reasons import describe_reason
+from splitbrain.harness.reading.judge import hunts
+from splitbrain.harness.reading.judge.judgement import judge_run
+from splitbrain.harness.reading.judge.nights import judge_night
 from splitbrain.harness.records.run import CUT_OFF
 from splitbrain.harness.run import last_wait
 from splitbrain.harness.run.progress import PhaseRecorder
 from splitbrain.harness.run.recovery import RecoveryPhase
 from splitbrain.harness.runner import Run, run_and_check
-from splitbrain.harness.secrecy import Secrets
 from splitbrain.harness.store import night
+from splitbrain.harness.support.secrecy import Secrets
 from splitbrain.harness.verdict import OUTAGE_PROVEN_AT, Evidence, Verdict
 from splitbrain.harness.workers import cutoff
 from tests.support.hunt_records import build_trial

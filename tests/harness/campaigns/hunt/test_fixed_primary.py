@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 
 from splitbrain.checkers.faults import FaultEffectiveness
-from splitbrain.harness.judge.cells import accept_missing_failover
-from splitbrain.harness.judge.hunts import judge_hunt
-from splitbrain.harness.judge.judgement import judge_run
+from splitbrain.harness.reading.judge.cells import accept_missing_failover
+from splitbrain.harness.reading.judge.hunts import judge_hunt
+from splitbrain.harness.reading.judge.judgement import judge_run
 from splitbrain.harness.verdict import Verdict
 from tests.harness.run.primary_store import ANY_ONE, write_file
 from tests.support.absences import NODES, build_history, down, lose

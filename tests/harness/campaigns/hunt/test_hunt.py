@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.assembly import new_test_record
-from splitbrain.harness.campaigns.index.hunt import summarize
-from splitbrain.harness.campaigns.index.nights import read_store
-from splitbrain.harness.campaigns.index.view import build_night_view
 from splitbrain.harness.cli import main
 from splitbrain.harness.options import parse_options, resolve
+from splitbrain.harness.reading.index.hunt import summarize
+from splitbrain.harness.reading.index.nights import read_store
+from splitbrain.harness.reading.index.view import build_night_view
 from splitbrain.harness.scenarios.scenario import read, simulate
 from splitbrain.harness.store import read_test_record
 from tests.support.night_command import last

@@ -11,9 +11,9 @@ from splitbrain.harness.campaigns.hunt import images, session
 from splitbrain.harness.campaigns.hunt.backlogs import list_outages, plan_outage
 from splitbrain.harness.campaigns.hunt.experience import TrialStatistics, list_fault_labels
 from splitbrain.harness.campaigns.hunt.space import build_trial_space
-from splitbrain.harness.campaigns.index.hunt import format_summary, summarize
 from splitbrain.harness.campaigns.night.context import TrialContext
 from splitbrain.harness.faults.plan import NemesisError
+from splitbrain.harness.reading.index.hunt import format_summary, summarize
 from splitbrain.harness.store.night import EntryRecord, ImageStatistics, RunRecord, TrialRecord, read_plan
 from splitbrain.harness.worlds.capabilities import DISK_JOURNAL
 from tests.support.privileges import require_fuse

@@ -13,15 +13,15 @@ import pytest
 from msgspec.structs import replace
 
 from splitbrain.harness import runner, store
-from splitbrain.harness.campaigns.index import digests
-from splitbrain.harness.campaigns.index.bugs import collect_bugs_with_status
-from splitbrain.harness.campaigns.index.hunt import summarize
-from splitbrain.harness.campaigns.index.nights import read_store
 from splitbrain.harness.campaigns.night import transfer
 from splitbrain.harness.campaigns.shrinking.reruns import list_rerun_scripts
 from splitbrain.harness.cli import main
-from splitbrain.harness.judge.judgement import amend_results
 from splitbrain.harness.log_errors.record import LoggedError
+from splitbrain.harness.reading.index import digests
+from splitbrain.harness.reading.index.bugs import collect_bugs_with_status
+from splitbrain.harness.reading.index.hunt import summarize
+from splitbrain.harness.reading.index.nights import read_store
+from splitbrain.harness.reading.judge.judgement import amend_results
 from splitbrain.harness.records.run import FailureRecord
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.scenarios.fault_script import FaultScript, RecordedStep, ScriptStep

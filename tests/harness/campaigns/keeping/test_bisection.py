@@ -8,7 +8,7 @@ import pytest
 from splitbrain.harness.campaigns.keeping.bisection import open_entry_of_bisection
 from splitbrain.harness.campaigns.keeping.writing import write_entry
 from splitbrain.harness.cli import main
-from splitbrain.harness.kept.entries import Route, read_entry
+from splitbrain.harness.reading.kept.entries import Route, read_entry
 from tests.support import tally
 from tests.support.commands import SPLITBRAIN, build_environment, replace_in, require_programs
 

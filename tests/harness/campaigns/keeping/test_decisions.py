@@ -23,11 +23,11 @@ from splitbrain.harness.campaigns.shrinking.idle_faults import name_step
 from splitbrain.harness.campaigns.shrinking.search import Search
 from splitbrain.harness.campaigns.shrinking.suspects import Suspect
 from splitbrain.harness.cli._keeping import describe_undecided
-from splitbrain.harness.confirmation import RerunsCannotStart
 from splitbrain.harness.crash_images.points import NodeLoss, Point
 from splitbrain.harness.execution.pool import Observation
 from splitbrain.harness.faults.kinds.images import CrashImageRecord, DiskChange, LostChange
-from splitbrain.harness.kept.entries import parse_entry
+from splitbrain.harness.reading.confirmation import RerunsCannotStart
+from splitbrain.harness.reading.kept.entries import parse_entry
 from splitbrain.harness.records.options import Roles
 from splitbrain.harness.scenarios.fault_script import FaultScript, ScriptStep
 from splitbrain.harness.scenarios.scenario import Scenario

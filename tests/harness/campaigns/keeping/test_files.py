@@ -6,7 +6,7 @@ from splitbrain.harness.campaigns.keeping.bisection import open_entry_of_bisecti
 from splitbrain.harness.campaigns.keeping.experiments import ScriptExperiment
 from splitbrain.harness.campaigns.keeping.writing import add_route, write_entry
 from splitbrain.harness.cli import main
-from splitbrain.harness.kept.entries import Route, read_entry
+from splitbrain.harness.reading.kept.entries import Route, read_entry
 from splitbrain.harness.scenarios.scenario import Scenario
 from tests.support.commands import PYTEST, require_programs, run
 

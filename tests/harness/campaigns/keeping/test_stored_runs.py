@@ -11,8 +11,8 @@ from splitbrain.harness.campaigns.shrinking.repeat_records import RepeatedFailur
 from splitbrain.harness.cli import main
 from splitbrain.harness.execution.pool import Ended, ExperimentPool, Observation
 from splitbrain.harness.faults.kinds import decode_record
-from splitbrain.harness.kept.entries import parse_entry
 from splitbrain.harness.options import parse_run_options, resolve
+from splitbrain.harness.reading.kept.entries import parse_entry
 from splitbrain.harness.records.options import Roles
 from splitbrain.harness.records.run import LoggedError
 from splitbrain.harness.records.standings import Standing
@@ -113,7 +113,7 @@ def test_the_kinds_that_passed_alone_are_known_even_if_no_report_was_written(rec
     original = write_run(tmp_path, record)
     smallest = store.create_run_directory(tmp_path, "set-scenario")
     sets = FaultSet(size=3, kinds=("pause",), runs=1), FaultSet(size=6, kinds=("clock", "pause"), runs=1)
-    monkeypatch.setattr("splitbrain.harness.report.write", lambda directory: 1 / 0)
+    monkeypatch.setattr("splitbrain.harness.reading.report.write", lambda directory: 1 / 0)
     with pytest.raises(store.StoreError):
         RepeatedFailure(Repeats(symptom="crash:abort", fault_count=6, sets=sets), original, smallest).write()
     assert read_problem(original).passed_alone == {"pause"}

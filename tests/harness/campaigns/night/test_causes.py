@@ -3,10 +3,10 @@
 import pytest
 
 from splitbrain.checkers.replicas import Replicas
-from splitbrain.harness.campaigns.index.failures import build_failure_groups
 from splitbrain.harness.campaigns.night.causes import list_failures
 from splitbrain.harness.history import COMPARE, NEMESIS, History, Op
 from splitbrain.harness.log_errors.record import LoggedError
+from splitbrain.harness.reading.index.failures import build_failure_groups
 from splitbrain.harness.store import ProblemRecord, Results
 from splitbrain.harness.store.night import EntryRecord, RunRecord, TrialRecord
 from splitbrain.harness.store.signatures import DIVERGED, NOT_RECOVERED, choose_title, list_keys

@@ -19,11 +19,11 @@ import msgspec
 import pytest
 
 from splitbrain.harness import cli, store
-from splitbrain.harness.campaigns import index
 from splitbrain.harness.campaigns.night import work
 from splitbrain.harness.campaigns.night.plan import read as read_plan
 from splitbrain.harness.campaigns.shrinking import shrink
 from splitbrain.harness.execution import run_in_store
+from splitbrain.harness.reading import index
 from splitbrain.harness.scenarios.scenario import read, simulate, simulate_seed
 from splitbrain.harness.simulation import seeds
 from splitbrain.harness.store import file_locks

@@ -9,10 +9,10 @@ import pytest
 
 from splitbrain import workloads
 from splitbrain.harness import registry
-from splitbrain.harness.campaigns.index import claims
 from splitbrain.harness.campaigns.night import order, plan
 from splitbrain.harness.cli import main
 from splitbrain.harness.options import NIGHTLY, resolve
+from splitbrain.harness.reading.index import claims
 from splitbrain.harness.store import Outcome
 from splitbrain.harness.store.night import EntryRecord, NightRecord, PlanRecord, RunRecord
 from splitbrain.harness.worlds.netns import cluster as netns

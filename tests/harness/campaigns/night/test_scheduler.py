@@ -10,10 +10,10 @@ from typing import IO
 import pytest
 
 from splitbrain.harness import store
-from splitbrain.harness.campaigns.index import claims
 from splitbrain.harness.campaigns.night import scheduler
 from splitbrain.harness.campaigns.night.scheduler import Scheduler
 from splitbrain.harness.campaigns.night.work import EntryJob
+from splitbrain.harness.reading.index import claims
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store.night import EntryRecord, NightRecord, PlanRecord, RunRecord
 from splitbrain.harness.workers.pool import Worker

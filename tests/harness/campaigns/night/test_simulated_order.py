@@ -14,16 +14,16 @@ import pytest
 from msgspec.structs import replace
 
 from splitbrain.harness import store
-from splitbrain.harness.campaigns.index import claims
-from splitbrain.harness.campaigns.index.claim_results import list_claim_results
-from splitbrain.harness.campaigns.index.seed_counts import describe_seed_counts
 from splitbrain.harness.campaigns.night import order, plan, stalls, sweeps
 from splitbrain.harness.campaigns.night.scheduler import Scheduler
 from splitbrain.harness.campaigns.night.simulated_order import GATE_RUNS, GATE_SEED, deal_seeds
 from splitbrain.harness.campaigns.night.work import EntryJob
 from splitbrain.harness.cli import main
 from splitbrain.harness.cli.night import check_entries_are_trusted
-from splitbrain.harness.judge.nights import judge_night
+from splitbrain.harness.reading.index import claims
+from splitbrain.harness.reading.index.claim_results import list_claim_results
+from splitbrain.harness.reading.index.seed_counts import describe_seed_counts
+from splitbrain.harness.reading.judge.nights import judge_night
 from splitbrain.harness.scenarios.scenario import simulate_seed
 from splitbrain.harness.simulation import cores, seeds
 from splitbrain.harness.simulation.cores import CORES

@@ -12,10 +12,10 @@ from xml.etree import ElementTree
 
 import pytest
 
-from splitbrain.harness.campaigns.index import unstarted
 from splitbrain.harness.campaigns.night import plan
 from splitbrain.harness.cli import main
 from splitbrain.harness.cli.night import format_entry_outcome
+from splitbrain.harness.reading.index import unstarted
 from splitbrain.harness.records.standings import Standing
 from splitbrain.harness.store import paths
 from splitbrain.harness.store.night import EntryRecord, RunRecord

@@ -6,11 +6,11 @@ import sys
 
 import pytest
 
-from splitbrain.harness import report
 from splitbrain.harness.campaigns.night import plan, trial
 from splitbrain.harness.campaigns.night.context import TrialContext
 from splitbrain.harness.campaigns.night.work import EntryJob, EntryRunner
 from splitbrain.harness.options import parse_options
+from splitbrain.harness.reading import report
 from splitbrain.harness.store.night import EntryRecord
 from splitbrain.harness.workers.local import LocalPool
 

@@ -4,8 +4,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from splitbrain.harness.campaigns.index import hunt, words
 from splitbrain.harness.campaigns.night.context import TrialContext
+from splitbrain.harness.reading.index import hunt, words
 from splitbrain.harness.store import ProblemRecord, Results
 from splitbrain.harness.store.night import (
     EntryRecord,

@@ -20,11 +20,11 @@ import msgspec
 import pytest
 
 from splitbrain.harness import cli
-from splitbrain.harness.campaigns.index import nights as index_nights
 from splitbrain.harness.campaigns.night import order
 from splitbrain.harness.campaigns.night.scheduler import Scheduler
 from splitbrain.harness.campaigns.night.work import EntryJob
 from splitbrain.harness.cli import night as command_line
+from splitbrain.harness.reading.index import nights as index_nights
 from splitbrain.harness.store import StoreError
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store.night import EntryRecord, NightRecord, PlanRecord, RunRecord

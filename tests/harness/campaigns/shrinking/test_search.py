@@ -15,8 +15,8 @@ from splitbrain.harness.campaigns.shrinking import parallel, reliability
 from splitbrain.harness.campaigns.shrinking.reliability import FAULTS_MAX, is_reliable
 from splitbrain.harness.campaigns.shrinking.script_runs import REPLAY_SECONDS
 from splitbrain.harness.campaigns.shrinking.steps import copy_with_steps, get_script, sum_step_delay_seconds
-from splitbrain.harness.confirmation import RerunsCannotStart
 from splitbrain.harness.execution.pool import Ended, Observation
+from splitbrain.harness.reading.confirmation import RerunsCannotStart
 from splitbrain.harness.records.run import FailureRecord
 from splitbrain.harness.scenarios.fault_script import FaultScript, RecordedStep, ScriptStep
 from splitbrain.harness.scenarios.scenario import Scenario

@@ -4,7 +4,7 @@ import sys
 
 import pytest
 
-from splitbrain.harness.report.story import read_terminal_lines
+from splitbrain.harness.reading.report.story import read_terminal_lines
 from tests.support.commands import ROOT, get_only_run, require_programs, run_test
 
 pytestmark = pytest.mark.usefixtures("real_processes")

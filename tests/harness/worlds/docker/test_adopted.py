@@ -33,26 +33,26 @@ from tests.harness.worlds.docker.runs import clean, cuts, kill_harness, run_suit
 
 OURS = {
     "files_that_are_written_to_a_node_can_be_read_from_it",
-    "a_process_finds_at_its_home_what_was_written_there",
+    "written_files_appear_in_the_home_directory",
     "a_program_runs_as_the_user_that_was_named_and_owns_its_home",
-    "a_program_that_goes_into_the_background_is_told_as_such",
+    "an_exit_record_mentions_background_processes",
     "a_program_that_does_not_exist_is_an_error",
-    "stop_kills_what_does_not_end_itself",
+    "stop_kills_a_process_that_ignores_sigterm",
     "closing_ends_everything_and_may_be_repeated",
-    "closing_ends_what_processes_left_running",
-    "what_is_on_a_disk_can_be_exchanged_and_lost",
+    "closing_the_cluster_kills_background_processes",
+    "disks_can_be_swapped_and_wiped",
     # The container goes with its program, with its network and all that is in it.
-    "a_client_behind_a_node_outlives_its_processes",
-    "a_command_runs_on_the_node_to_its_end",
+    "a_client_placed_on_a_node_survives_a_kill",
+    "run_returns_the_commands_output_and_exit_code",
     "a_command_that_does_not_end_is_killed",
 }
 """Promises that need files or programs of ours on the node, or nodes that end with the run."""
 
 IN_CI = {
-    "a_cut_outlasts_the_processes",
+    "a_partition_survives_process_restarts",
     "a_killed_node_is_gone_when_kill_returns",
     "a_paused_node_is_silent_and_answers_when_resumed",
-    "a_shape_outlasts_the_processes",
+    "packet_loss_survives_process_restarts",
 }
 
 

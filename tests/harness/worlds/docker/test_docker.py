@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from splitbrain.harness.remedies import suggest_python_install
+from splitbrain.harness.support.remedies import suggest_python_install
 from splitbrain.harness.worlds import InjectionError, SetupError, conformance
 from splitbrain.harness.worlds.docker.cluster import Docker, DockerCluster
 from splitbrain.harness.worlds.links.reset import RESET_CAPABILITIES

@@ -17,7 +17,7 @@ from tests.harness.worlds.refused_families import mark_conformance_checks, refus
 from tests.harness.worlds.request_cases import CASES, Pair
 
 CHECKS = conformance.list_applicable_checks(Docker())
-RESTARTS = ("a_cut_outlasts_the_processes", "a_shape_outlasts_the_processes")
+RESTARTS = ("a_partition_survives_process_restarts", "packet_loss_survives_process_restarts")
 
 
 @pytest.fixture(scope="module")

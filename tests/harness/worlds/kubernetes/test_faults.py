@@ -26,14 +26,14 @@ pytestmark = pytest.mark.nightly
 CHECKS = conformance.list_applicable_checks(Kubernetes(), Kubernetes().detect_extra_capabilities())
 INAPPLICABLE = {
     "files_that_are_written_to_a_node_can_be_read_from_it",
-    "a_process_finds_at_its_home_what_was_written_there",
-    "a_program_that_goes_into_the_background_is_told_as_such",
+    "written_files_appear_in_the_home_directory",
+    "an_exit_record_mentions_background_processes",
     "a_program_that_does_not_exist_is_an_error",
-    "stop_kills_what_does_not_end_itself",
+    "stop_kills_a_process_that_ignores_sigterm",
     "closing_ends_everything_and_may_be_repeated",
-    "closing_ends_what_processes_left_running",
-    "what_is_on_a_disk_can_be_exchanged_and_lost",
-    "a_command_runs_on_the_node_to_its_end",
+    "closing_the_cluster_kills_background_processes",
+    "disks_can_be_swapped_and_wiped",
+    "run_returns_the_commands_output_and_exit_code",
     "a_command_that_does_not_end_is_killed",
 }
 """The checks that choose a node's program or files, or run a command on a node that is down."""

@@ -178,7 +178,7 @@ from splitbrain.harness.worlds.netns.cluster import Netns
 
 conformance.suite.SILENCE_SECONDS, conformance.suite.PATIENCE_SECONDS = 2.0, 60.0
 CHECKS = [
-    "a_shape_changes_what_goes_over_the_named_directions_and_no_other",
+    "loss_and_duplication_affect_only_the_given_links",
     "late_datagrams_come_later_and_none_is_lost",
 ]
 
