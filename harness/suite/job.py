@@ -92,8 +92,8 @@ def preload_modules(job: RunJob) -> None:
         with suppress(OSError):
             os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
         start_hub_server()
-    for name in ("report.run_page", "report.issue"):
-        importlib.import_module(f"splitbrain.harness.{name}")
+    for name in ("run_page", "issue"):
+        importlib.import_module(f"splitbrain.harness.reading.report.{name}")
     assembly.build_checkers(assembly.build_test(job.record))
     pages.compile_report_templates()
     if get_world_traits(job.record.world).is_local:

@@ -18,7 +18,11 @@ from functools import cache
 from importlib import import_module
 from importlib.metadata import entry_points
 
-_WRITERS = {"report": "write", "campaigns.index": "update_or_print_error", "run.loop": "write_setup_record"}
+_WRITERS = {
+    "reading.report": "write",
+    "reading.index": "update_or_print_error",
+    "run.loop": "write_setup_record",
+}
 _ALLOCATIONS_PER_COLLECTION = 100_000
 
 
