@@ -18,15 +18,15 @@ from tempfile import TemporaryDirectory
 from benchmarks.known_bugs.hunts import SPLITBRAIN
 from splitbrain.harness import store
 from splitbrain.harness.campaigns.night.trial import collect_statistics
-from splitbrain.harness.store import night
+from splitbrain.harness.store import night_files
 
 _JUDGED = store.KEPT | store.FAILED
 
 
 def count_faults(root: Path) -> list[int]:
     """Return the number of effective faults of each run in the store that has a verdict."""
-    if hunts := night.list_nights(root):
-        runs = [run for entry in night.read(hunts[0]).entries for run in entry.runs]
+    if hunts := night_files.list_nights(root):
+        runs = [run for entry in night_files.read(hunts[0]).entries for run in entry.runs]
         trials = [run.trial for run in runs if run.trial is not None and run.outcome in _JUDGED]
     else:
         results = {directory: store.read_results(directory) for directory in store.list_runs(root)}

@@ -27,7 +27,8 @@ from pathlib import Path
 from statistics import median
 from tempfile import TemporaryDirectory
 
-from splitbrain.harness.assembly import build_checkers, build_test
+from splitbrain.harness.assembly import build_test
+from splitbrain.harness.checker_assembly import build_checkers
 from splitbrain.harness.history import History
 from splitbrain.harness.reading import report
 from splitbrain.harness.run.checking import check_history_and_decide_outcome

@@ -28,7 +28,7 @@ from typing import Any
 
 from benchmarks.targets.comparison import CHECKOUT, MeasurementFailed, export_commit, run_python
 from splitbrain.harness import store
-from splitbrain.harness.store import night
+from splitbrain.harness.store import night_files
 
 Trial = Mapping[str, Any]
 """An entry of night.json."""
@@ -117,14 +117,14 @@ def _find_part(command: bytes) -> str | None:
 def measure_hunt(tree: Path, trials: Sequence[Trial], jobs: int, root: Path) -> Mapping[str, float]:
     """Run trials of one system with a source tree, in the store `root`. Raises MeasurementFailed."""
     run_python(tree, "-c", WARM_UP, *{trial["workload"] for trial in trials})
-    directory = store.create_timestamped_directory(root / night.FOLDER)
+    directory = store.create_timestamped_directory(root / night_files.FOLDER)
     write_unfinished_hunt(directory, trials)
     command = [*SPLITBRAIN, "hunt", "--resume", f"--jobs={jobs}", f"--store={root}"]
     environment, began = {**os.environ, "PYTHONPATH": str(tree)}, time.monotonic()
     with subprocess.Popen(command, cwd=tree, env=environment, stdout=sys.stderr) as process:
         figures = sample_until_exit(process)
     figures["wall"] = time.monotonic() - began
-    for entry in night.read(directory).entries:
+    for entry in night_files.read(directory).entries:
         if not entry.trial_runs:
             raise MeasurementFailed(f"{shlex.join(entry.command)} has no verdict in {tree}. {entry.reason}")
         for run in entry.runs:

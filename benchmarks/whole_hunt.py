@@ -38,7 +38,7 @@ from splitbrain.harness.crash_images.second_crashes import AGAIN
 from splitbrain.harness.faults.kinds import MAINTENANCE
 from splitbrain.harness.file_patterns import classify_file
 from splitbrain.harness.reading.index.hunt import summarize
-from splitbrain.harness.store import StoreError, night, places
+from splitbrain.harness.store import StoreError, night_files, places
 from splitbrain.harness.workers import processes
 
 _SAMPLE_SECONDS = 2.0
@@ -97,9 +97,9 @@ def count_places(tables: Iterable[places.PlaceTable]) -> dict[str, int]:
 
 def count_work(root: Path) -> dict[str, object]:
     """Return the figures of the only hunt in a store. Raises MeasurementFailed and StoreError."""
-    if len(hunts := [*filter(night.is_hunt, night.list_nights(root))]) != 1:
+    if len(hunts := [*filter(night_files.is_hunt, night_files.list_nights(root))]) != 1:
         raise MeasurementFailed(f"{root} has {len(hunts)} hunts, and must have one")
-    summary = summarize(record := night.read(hunts[0]))
+    summary = summarize(record := night_files.read(hunts[0]))
     untried = [name for name in summary.untried_faults if name.partition(":")[0] == MAINTENANCE.name]
     return {
         "budget": f"{record.budget_seconds:.0f} s",
@@ -124,7 +124,7 @@ def main() -> None:
     root, checkout = arguments.store.resolve(), arguments.checkout.resolve()
     if not (checkout / "splitbrain" / "__init__.py").exists():
         parser.error(f"{checkout} is not a source tree of splitbrain")
-    if options and night.list_nights(root):
+    if options and night_files.list_nights(root):
         parser.error(f"{root} has a hunt already; name a new store, or leave out the hunt's options")
     try:
         figures = measure_hunt(checkout, root, options) if options else {}

@@ -1,4 +1,4 @@
-"""Builds a run's test, workload and checkers from its record.
+"""Builds a run's record from its options, and its test from that record.
 
 The command line, stored runs, scenarios and sweeps all describe a run as a record, and build it here.
 Slow imports are deferred until they are needed.
@@ -6,10 +6,8 @@ Slow imports are deferred until they are needed.
 
 from __future__ import annotations
 
-import inspect
 import re
-import shutil
-from collections.abc import Collection, Sequence
+from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -28,28 +26,21 @@ from splitbrain.harness.faults.survival import find_unknown_kind_error
 from splitbrain.harness.records.availability import AvailabilityPromise
 from splitbrain.harness.records.losable_nodes import find_unknown_entry_error
 from splitbrain.harness.records.options import Roles
-from splitbrain.harness.records.spec import IDLE
 from splitbrain.harness.records.system_files import is_system_file
-from splitbrain.harness.records.world_traits import BUILT_IN_TRAITS
 from splitbrain.harness.store import (
-    ADAPTER,
-    WORKLOAD,
-    AdapterAndWorldPropertiesRecord,
     TestRecord,
-    VerdictSettingsRecord,
 )
+from splitbrain.harness.stubs import build_stub_adapter, require_stub_support
 from splitbrain.harness.systems import declared
 from splitbrain.harness.systems.abilities import AddsRequiredSettings, StaysAvailable, SurvivesSomeFaults
 from splitbrain.harness.systems.addresses import check_plan_for_fixed_addresses
 from splitbrain.harness.systems.declared import list_third_party_nodes
-from splitbrain.harness.workload_profile import get_profile
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
 if TYPE_CHECKING:
-    from splitbrain.harness.history import History
     from splitbrain.harness.records.spec import Spec
-    from splitbrain.harness.systems import Options, Promise, System
-    from splitbrain.harness.test import Checker, Nemesis, Package, Test, Workload
+    from splitbrain.harness.systems import Options, System
+    from splitbrain.harness.test import Nemesis, Package, Test, Workload
     from splitbrain.harness.worlds import World
 
 
@@ -231,7 +222,7 @@ def list_run_capabilities(record: TestRecord, system: System, options: Options) 
     from splitbrain.nemesis.schedule import SEVERAL_DATACENTERS
 
     controls_nodes = not record.adopted or (record.project and is_system_file(record.system))
-    own = _get_adapter_capabilities(system, options) if controls_nodes else frozenset()
+    own = list_adapter_capabilities(system, options) if controls_nodes else frozenset()
     return own.union({SEVERAL_DATACENTERS} if record.datacenters > 1 else ())
 
 
@@ -300,51 +291,6 @@ def find_default_time_limit(spec: Spec) -> float:
         return workload.time_limit
 
 
-def build_test_for_recheck(record: TestRecord, *, untrusted: bool = False) -> Test:
-    """Build a `Test` for checking a stored run again, with the same settings as its original check.
-
-    The result cannot be run. The record must have the adapter's stored properties (`said`) and the stored
-    verdict settings (`judging`). With `untrusted`, no module that the record names is imported. Raises
-    `registry.UnknownName`.
-    """
-    from splitbrain import nemesis, workloads
-    from splitbrain.harness import registry
-    from splitbrain.harness.test import Script, Test
-
-    judging = record.judging
-    assert judging is not None
-    is_replay = not judging.final or (judging.collects_evidence and not judging.evidence)
-    if untrusted or record.workload in workloads.get_workload_class_paths():
-        system, chosen, _ = _build_stub_adapter_and_workload(record)
-    else:
-        chosen = find_workload(record.workload)
-        system = _build_stub_adapter(record, chosen)
-        # The checkers of a user's workload may call any method of the user's adapter.
-        with suppress(registry.UnknownName):
-            system = registry.create_system(record.system)
-    return Test(
-        name=record.name,
-        system=system,
-        options=record.build_system_options(record.nodes, adopted=record.adopted),
-        workload=chosen,
-        nemesis=replace(
-            nemesis.NONE,
-            name=record.nemesis,
-            asked=tuple(map(frozenset, judging.asked)),
-            safety_only=judging.safety_only,
-        ),
-        concurrency=record.concurrency,
-        rate=record.rate,
-        time_limit=record.time_limit,
-        operation_timeout=record.operation_timeout,
-        seed=record.seed,
-        script=Script(None, None, final=judging.final) if is_replay else None,
-        collects_evidence=judging.collects_evidence,
-        judges_convergence=judging.judges_convergence,
-        judges_mismatches=judging.judges_mismatches,
-    )
-
-
 def create_configured_world(spec: Spec) -> World:
     """Return the world of a run, configured with the run's options. Raises `registry.UnknownName`."""
     from splitbrain.harness import registry
@@ -389,7 +335,7 @@ def probe_world_capabilities(world: World, nemesis: str) -> dict[str, Any]:
     }
 
 
-def _get_adapter_capabilities(system: System, options: Options) -> frozenset[str]:
+def list_adapter_capabilities(system: System, options: Options) -> frozenset[str]:
     """Return the capabilities that the adapter adds to the world's, such as membership changes."""
     from splitbrain.harness.systems import Reconfigurable, Renamable
     from splitbrain.nemesis.maintenance import list_capabilities
@@ -414,114 +360,10 @@ def _load_adapter_and_workload(record: TestRecord) -> tuple[System, Workload, fr
 
 def _build_stub_adapter_and_workload(record: TestRecord) -> tuple[System, Workload, frozenset[str]]:
     """Return a stand-in adapter, the workload and the capabilities, without importing users' code."""
-    from splitbrain import workloads
-    from splitbrain.harness import registry
-
-    if record.said is None:
-        raise registry.UnknownName(
-            f"this run's record is too old to list the promises of {record.system}: judging it needs the "
-            "adapter"
-        )
-    if record.workload not in (*workloads.get_workload_class_paths(), IDLE):
-        raise registry.UnknownName(
-            f"the workload {record.workload} is not built in, and a report's code is not imported: judge the "
-            "history with --model, or if you trust this file, add --trust"
-        )
+    require_stub_support(record)
+    assert record.said is not None
     chosen = find_workload(record.workload)
-    return _build_stub_adapter(record, chosen), chosen, frozenset(record.said.capabilities)
-
-
-def _build_stub_adapter(record: TestRecord, workload: Workload) -> System:
-    """Return a stand-in for the system's adapter, built from the record alone.
-
-    The stand-in reports the stored time bounds, and the stored promise for `workload`.
-    """
-    from splitbrain.harness.systems.recorded import RecordedReplicatedSystem, RecordedSystem
-
-    said = record.said
-    assert said is not None
-    kind = RecordedReplicatedSystem if said.replicated else RecordedSystem
-    return kind(record.system, workload.name, said)
-
-
-def add_metadata_to_record(record: TestRecord, test: Test, world: World) -> TestRecord:
-    """Return a copy of the record with everything that is needed to check the run and render its report
-    later.
-
-    This adds the system's promise, the faults' chart marks and the software versions, among other fields.
-    """
-    from splitbrain.harness.store import FaultChartStyleRecord, collect_versions
-    from splitbrain.harness.systems.described.outline import outline_requests
-
-    profile = get_profile(test.workload)
-    return msgspec.structs.replace(
-        record,
-        roles=test.options.roles,
-        cluster_started=None,
-        promise=str(test.promise or "nothing is promised"),
-        marks=[
-            FaultChartStyleRecord(
-                name=mark.name, start=sorted(mark.start), stop=sorted(mark.stop), colour=mark.colour
-            )
-            for mark in test.nemesis.marks
-        ],
-        skipped={**record.skipped, **test.nemesis.skipped},
-        versions=collect_versions(),
-        said=collect_adapter_and_world_properties(test, world),
-        judging=collect_verdict_settings(test),
-        requests={} if record.client else outline_requests(test.system, profile),
-        activity=profile.activity,
-        drives_application=profile.drives_application,
-        client_functions=list(profile.requests),
-        leadership=test.system.leadership.to_record(test.system.log_patterns),
-        own_world=None if record.world in BUILT_IN_TRAITS else get_world_traits(record.world),
-    )
-
-
-def collect_adapter_and_world_properties(test: Test, world: World) -> AdapterAndWorldPropertiesRecord:
-    """Collect the adapter's and the world's properties that affect the verdict, for storing in test.json."""
-    from splitbrain.harness.systems import Replicated
-
-    system, options = test.system, test.options
-    return AdapterAndWorldPropertiesRecord(
-        promise=test.promise,
-        recovery_bound=system.get_max_recovery_seconds(options),
-        fault_seconds=system.get_fault_duration_seconds(options),
-        membership=system.membership_bounds(options),
-        replicated=isinstance(system, Replicated),
-        capabilities=sorted(world.capabilities | _get_adapter_capabilities(system, options)),
-        works_without_messages=system.works_without_messages,
-        origins=dict(declared.get_bound_origins(system)),
-        recovery_limit=declared.get_recovery_limit_seconds(system),
-    )
-
-
-def collect_verdict_settings(test: Test) -> VerdictSettingsRecord:
-    """Collect the test's settings that affect its verdict, for storing in test.json.
-
-    Examples are whether the run ends with final reads, and which kinds of fault must take effect.
-    """
-    return VerdictSettingsRecord(
-        final=test.script is None or test.script.final,
-        safety_only=test.nemesis.safety_only,
-        asked=[sorted(kinds) for kinds in test.nemesis.asked],
-        evidence=test.requires_evidence,
-    )
-
-
-def copy_adapter_and_workload_sources(directory: Path, test: Test) -> None:
-    """Copy the source of the adapter, and of a custom workload, into the run's directory."""
-    from splitbrain import workloads
-    from splitbrain.harness.systems.described.system import DescribedSystem
-
-    # setup.json has a system file without its secrets, and its adapter's source says nothing of the system.
-    parts: dict[str, object] = {} if isinstance(test.system, DescribedSystem) else {ADAPTER: test.system}
-    if not type(test.workload).__module__.startswith(f"{workloads.__name__}."):
-        parts[WORKLOAD] = test.workload
-    for name, part in parts.items():
-        # A class may have no source file. The history's writer reports a full disk.
-        with suppress(OSError, TypeError):
-            shutil.copyfile(inspect.getfile(type(part)), directory / name)
+    return build_stub_adapter(record, chosen), chosen, frozenset(record.said.capabilities)
 
 
 def list_workload_names() -> list[str]:
@@ -541,187 +383,6 @@ def find_workload(name: str) -> Workload:
         "workload", name, workloads.get_workload_class_paths(), Workload
     )
     return made
-
-
-def build_checkers(test: Test, history: History | None = None) -> list[Checker]:
-    """Return the workload's checkers, plus the checkers that all runs share, such as replica convergence.
-
-    Only the `history` shows whether a client's `read_local` has let the run compare the replicas.
-    """
-    return _add_common_checkers(test, test.workload.checkers(test), history)
-
-
-def build_in_process_checkers(test: Test, history: History | None = None) -> list[Checker]:
-    """Return the test's checkers, set up to run in this process. Subprocesses are too slow for many short
-    runs."""
-    from splitbrain.checkers.isolation import Isolation
-
-    return _add_common_checkers(
-        test,
-        [
-            one.as_in_process_checker() if isinstance(one, Isolation) else one
-            for one in test.workload.checkers(test)
-        ],
-        history,
-    )
-
-
-def _add_common_checkers(
-    test: Test, workload_checkers: Sequence[Checker], history: History | None = None
-) -> list[Checker]:
-    """Return `workload_checkers`, plus the checkers that all runs share, such as fault coverage.
-
-    The workload's checkers are wrapped so that only an anomaly that breaks the system's promise fails the
-    run.
-    """
-    from splitbrain import workloads
-    from splitbrain.checkers.assertions import Assertions
-    from splitbrain.checkers.convergence import advise_on_lag
-    from splitbrain.checkers.cutoff import Cutoff
-    from splitbrain.checkers.evidence.checker import EvidenceForPass
-    from splitbrain.checkers.evidence.foreign_values import NoForeignValues
-    from splitbrain.checkers.evidence.writes import SomeWriteSucceeds
-    from splitbrain.checkers.faults import FaultEffectiveness
-    from splitbrain.checkers.replicas import Replicas, has_comparison
-    from splitbrain.checkers.script import ScriptOutcome
-    from splitbrain.checkers.total_availability import TotalAvailability
-    from splitbrain.harness.errors import ErrorCode
-    from splitbrain.harness.faults.operations import SCRIPT
-    from splitbrain.harness.reading.judge.doubts import TimingSensitiveChecker
-    from splitbrain.harness.reading.judge.exemptions import SurvivedFaults, apply_terms
-    from splitbrain.harness.reading.judge.own_functions import apply_terms_to_own_functions
-    from splitbrain.harness.reading.judge.windows import Terms
-    from splitbrain.harness.run.evidence import list_requirements
-    from splitbrain.harness.run.final_phase import Converging
-    from splitbrain.harness.systems import Replicated
-    from splitbrain.harness.terms import build_terms
-    from splitbrain.nemesis.schedule import compute_min_time_limit
-
-    roles = test.options.roles
-    survival = Terms(test.nodes, roles)
-    own: list[Checker] = [apply_terms(Assertions(), survival)] if test.options.assertions else []
-    # The assertions of a scripted test are the user's own, and were written for its faults.
-    own += [ScriptOutcome()] if test.nemesis.name == SCRIPT else []
-    survived = [SurvivedFaults(survival)] if roles.survives else []
-    if not test.has_load:
-        return [*own, *survived]
-    terms = build_terms(test.promise, test.system, test.options)
-    faults = FaultEffectiveness(
-        asked=test.nemesis.asked,
-        servers=test.nodes[: test.options.servers],
-        nodes=test.nodes,
-        requests_to=() if roles.has_majority and roles.has_replicas else test.options.client_nodes,
-        is_mixture=test.nemesis.name == "all",
-        has_via=bool(roles.requests_to),
-        expects_failover=roles.available is None or not roles.available.adds_faults,
-        has_system_file="recovery" in declared.get_bound_origins(test.system),
-        datacenters={
-            test.options.get_datacenter_of(one.nodes[0]): one.nodes
-            for one in (test.options.split_by_datacenter() if test.options.datacenters > 1 else ())
-        },
-        without_data=_list_nodes_without_data(test),
-        seconds=test.system.get_fault_duration_seconds(test.options),
-        origin=declared.get_bound_origins(test.system).get("failover", ""),
-        time_limit=test.min_main_seconds,
-        services=tuple(roles.services.values()),
-        safety_only=test.nemesis.safety_only,
-        # A totally available node needs no peer.
-        needs_traffic=not test.system.works_without_messages
-        and not (test.promise and test.promise.totally_available),
-    )
-    compared = isinstance(test.system, Replicated) and (test.script is None or test.script.final)
-    acts_like = get_profile(test.workload).acts_like
-    judges: list[Checker] = [
-        apply_terms_to_own_functions(checker, terms, acts_like) for checker in workload_checkers
-    ]
-    if test.options.speed != 1 and _may_serve_stale_reads(test.promise, test.options):
-        judges = [TimingSensitiveChecker(one) for one in judges]
-    if compared or (history is not None and has_comparison(history)):
-        # Replicas must converge even if the system does not give the workload's promise.
-        judges.append(apply_terms(Replicas(), replace(terms, given=True)))
-    if test.promise is not None and test.promise.totally_available:
-        available = TotalAvailability(excused=(ErrorCode.NOT_SENT, ErrorCode.MISMATCH, ErrorCode.UNSUPPORTED))
-        ending = [one for one in terms.unless if not one.only_loses_writes]
-        restricted = apply_terms(available, replace(terms, unless=ending))
-        judges.append(restricted if test.options.speed == 1 else TimingSensitiveChecker(restricted))
-    if test.promise is not None and test.promise.cutoff_seconds is not None:
-        judges.append(apply_terms(Cutoff(test.promise.cutoff_seconds, test.nodes), survival))
-    judges += [apply_terms(checker, survival) for checker in _list_availability_checkers(test)]
-    may_lag = isinstance(test.workload, Converging) and not test.requires_fresh_reads
-    service = apply_terms(_build_service_checker(test), survival)
-    requirements = list_requirements(test)
-    is_built_in = test.workload.name in workloads.get_workload_class_paths()
-    evidence = EvidenceForPass(
-        [*requirements, NoForeignValues(), SomeWriteSucceeds(requirements, acts_like, is_built_in)],
-        test.system.get_max_recovery_seconds(test.options),
-        time_limit_min=compute_min_time_limit(test.workload.long_fault_seconds(test.system, test.options)),
-        is_advisory=not test.collects_evidence,
-        is_required=test.requires_evidence,
-        recovery_origin=declared.get_bound_origins(test.system).get("recovery", ""),
-        recovery_limit_seconds=declared.get_recovery_limit_seconds(test.system) or 0.0,
-        lag_advice=advise_on_lag(test.workload.name) if may_lag else "",
-        safety_only=test.nemesis.safety_only,
-    )
-    return [*judges, *own, faults, apply_terms(evidence, survival), service, *survived]
-
-
-def _build_service_checker(test: Test) -> Checker:
-    from splitbrain.checkers.evidence.operations import OperationsRecover
-    from splitbrain.checkers.service import ServiceOverTime
-    from splitbrain.harness.run.client_restarts import PATIENCE_SECONDS
-    from splitbrain.harness.run.evidence import list_requirements
-
-    return ServiceOverTime(
-        test.system.get_max_recovery_seconds(test.options),
-        [one for one in list_requirements(test) if isinstance(one, OperationsRecover)],
-        recovery_origin=declared.get_bound_origins(test.system).get("recovery", ""),
-        recovery_limit_seconds=declared.get_recovery_limit_seconds(test.system) or 0.0,
-        time_limit=test.min_main_seconds,
-        client_restart_seconds=test.min_main_seconds + PATIENCE_SECONDS if test.options.client else None,
-        is_advisory=not test.collects_evidence,
-        is_required=test.requires_evidence,
-    )
-
-
-def _list_availability_checkers(test: Test) -> list[Checker]:
-    """Return the checkers of the service during faults, if the system declares anything about that."""
-    from splitbrain.checkers.majority_service import MajorityService
-    from splitbrain.checkers.outage_bounds import BoundedOutages
-    from splitbrain.checkers.promised_service import PromisedService
-
-    roles = test.options.roles
-    if roles.available is not None:
-        recovery_seconds = test.system.get_max_recovery_seconds(test.options)
-        promise, options = roles.available, test.options
-        empty = _list_nodes_without_data(test)
-        service = [PromisedService(promise, options, recovery_seconds, empty)] if promise.without else []
-        timeout = test.operation_timeout
-        return [
-            *service,
-            *(BoundedOutages(promise, one, options, recovery_seconds, timeout) for one in promise.bounds),
-        ]
-    if roles.failover_seconds is not None and roles.has_majority and roles.has_replicas:
-        return [MajorityService(roles.failover_seconds, test.nodes)]
-    return []
-
-
-def _list_nodes_without_data(test: Test) -> frozenset[str]:
-    """Return the nodes of the datacenters in which the workload keeps nothing."""
-    if test.options.datacenters == 1 or not get_profile(test.workload).stays_in_first_datacenter:
-        return frozenset()
-    return frozenset(test.nodes).difference(test.options.split_by_datacenter()[0].nodes)
-
-
-def _may_serve_stale_reads(promise: Promise | None, options: Options) -> bool:
-    """Return whether the system is allowed to serve stale reads, given its promise and the run's options.
-
-    Checkers need to know, because a write that a stale read misses can look like a lost write.
-    """
-    if promise is None:
-        return False
-    return promise.staleness is not None or (
-        options.reads != "consistent" and not promise.forbids_stale_reads
-    )
 
 
 def explain_missing_promise(test: Test) -> str | None:

@@ -13,13 +13,8 @@ from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
-from splitbrain.harness.assembly import (
-    add_metadata_to_record,
-    build_checkers,
-    build_in_process_checkers,
-    build_test,
-    copy_adapter_and_workload_sources,
-)
+from splitbrain.harness.assembly import build_test
+from splitbrain.harness.checker_assembly import build_checkers, build_in_process_checkers
 from splitbrain.harness.history import History
 from splitbrain.harness.history.op import decode_lines
 from splitbrain.harness.portable import write_new_record
@@ -34,6 +29,7 @@ from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.run.progress import PhaseRecorder
 from splitbrain.harness.run.recorder import UnwritableHistory
 from splitbrain.harness.run.share_hint import find_egress_hint, find_share_hint
+from splitbrain.harness.run_metadata import add_metadata_to_record, copy_adapter_and_workload_sources
 from splitbrain.harness.store import FAILED, Results, TestRecord
 from splitbrain.harness.store.chosen_load import adopt_chosen_load
 from splitbrain.harness.test import OnlineChecker, Test

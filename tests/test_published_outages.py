@@ -14,7 +14,7 @@ from benchmarks.outages.bugs import BUGS
 from benchmarks.outages.releases import APPS, SYSTEM_FILE, list_installations
 from splitbrain.harness import registry, store
 from splitbrain.harness.faults.plan_text import parse_plan
-from splitbrain.harness.store import night
+from splitbrain.harness.store import night, night_files
 from splitbrain.harness.store.checklist import Cell
 from tests.support.benchmark_hunts import write_trial
 
@@ -59,7 +59,7 @@ def write_hunt(release, root, *trials):
         entries=[write_trial(directory, *trial) for trial in trials],
         hunt=night.HuntRecord(options=release.options, seed=1),
     )
-    night.create_night(directory, record).close()
+    night_files.create_night(directory, record).close()
     return report.score_hunt(release, record, directory)
 
 

@@ -14,7 +14,7 @@ from benchmarks.explanations.cases import Case
 from benchmarks.known_bugs.hunts import HuntError
 from splitbrain.harness import store
 from splitbrain.harness.records.failure_kinds import format_title
-from splitbrain.harness.store import night, signatures
+from splitbrain.harness.store import night_files, signatures
 
 FAULTS_MIN = 5
 OUTPUT = "output.txt"
@@ -63,7 +63,7 @@ def run_hunt(
 
 def _read_trial(root: Path) -> tuple[Path, dict[str, int]] | None:
     """Return the directory and the faults of the hunt's trial, once it has been checked and reported."""
-    for record in map(night.read, night.list_nights(root)):
+    for record in map(night_files.read, night_files.list_nights(root)):
         for run in (run for entry in record.entries for run in entry.trial_runs[:1]):
             if run.folder and run.trial:
                 return root / run.folder, run.trial.faults

@@ -22,7 +22,7 @@ from splitbrain.harness.campaigns.hunt.space import build_trial_space
 from splitbrain.harness.campaigns.night import plan
 from splitbrain.harness.options import get_option_value, parse_options
 from splitbrain.harness.reading.index.hunt import summarize
-from splitbrain.harness.store import night
+from splitbrain.harness.store import night, night_files
 
 SPLITBRAIN = (str(Path(sysconfig.get_path("scripts"), "splitbrain")),)
 
@@ -163,7 +163,7 @@ class Hunt:
                 options=[*self._release.options, f"--world={entry.world}"], seed=0, trials_max=count
             ),
         )
-        night.create_night(self._directory, record).close()
+        night_files.create_night(self._directory, record).close()
         seen: set[str] = set()
         with self._start(stdout=subprocess.DEVNULL) as process:
             is_running = True
@@ -188,7 +188,7 @@ class Hunt:
         latest, log = self._directory / "latest", self._directory / "output.txt"
         if not _is_complete(latest):
             arguments = ["test", *self._release.options, *self._rename_settings(failure.options)]
-            if (script := Path(failure.run, night.FAULT_SCRIPT)).exists():
+            if (script := Path(failure.run, night_files.FAULT_SCRIPT)).exists():
                 agent = [one for one in self._release.options if one.startswith("--agent=")]
                 arguments = ["replay", str(script), "--trust", "--budget=1s", *agent]
             with log.open("wb") as output, self._spawn(arguments, output, output) as process:
@@ -255,7 +255,7 @@ class Hunt:
                 process.wait()
 
     def read_record(self) -> night.NightRecord | None:
-        return next(map(night.read, night.list_nights(self._directory)), None)
+        return next(map(night_files.read, night_files.list_nights(self._directory)), None)
 
     def _take_goals(self, waiting: dict[str, Goal], examined: set[object]) -> Iterator[tuple[str, Path]]:
         """Yield the goals that a new run meets, each with that run, and remove them from `waiting`."""

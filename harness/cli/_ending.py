@@ -15,7 +15,8 @@ from splitbrain.harness.cli import machine_output
 from splitbrain.harness.cli._output import INTERRUPTED, print_error, print_line
 from splitbrain.harness.options import stored
 from splitbrain.harness.store import EXIT_CODES, StoreError
-from splitbrain.harness.store.night import STOPPED, NightRecordWriter, list_hunts, read_hunts
+from splitbrain.harness.store.night import STOPPED
+from splitbrain.harness.store.night_files import NightRecordWriter, list_hunts, read_hunts
 from splitbrain.harness.store.run_directory import CRASH_IMAGE
 from splitbrain.harness.workers.interrupts import describe_stop
 

@@ -422,7 +422,7 @@ def _judges_mismatches(run: Path) -> bool:
 def _check_stored_run(path: Path, history: History, *, untrusted: bool, own_code_only: bool) -> _Checked:
     """Check a run's history with the run's own checkers. Write verdicts.json if a kill prevented that."""
     from splitbrain.harness import store
-    from splitbrain.harness.assembly import build_checkers
+    from splitbrain.harness.checker_assembly import build_checkers
     from splitbrain.harness.execution.recheck import load_stored_test
     from splitbrain.harness.reading import index
     from splitbrain.harness.reading.harms.findings import add_harms

@@ -25,12 +25,12 @@ from splitbrain.harness.options import (
     resolve,
 )
 from splitbrain.harness.options.numbers import parse_count
-from splitbrain.harness.store import StoreError
+from splitbrain.harness.store import StoreError, night_files
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store.checklist import MODES
 from splitbrain.harness.store.fallback import format_fallback_notices
 from splitbrain.harness.store.location import find_default_store
-from splitbrain.harness.store.night import NightRecordWriter
+from splitbrain.harness.store.night_files import NightRecordWriter
 from splitbrain.harness.trust import TrustRequired
 from splitbrain.harness.worlds import SetupError
 
@@ -102,7 +102,7 @@ def _create_hunt(root: Path, options: argparse.Namespace) -> tuple[NightRecordWr
         )
     except PlanError as error:  # it may be about a fault that only the simulator lacks
         raise PlanError(" ".join([str(error), *format_fallback_notices([fallback])])) from error
-    return record.create_night(root, planned), space
+    return night_files.create_night(root, planned), space
 
 
 def _open_hunt_to_resume(root: Path, options: argparse.Namespace) -> tuple[NightRecordWriter, TrialSpace]:
@@ -115,10 +115,10 @@ def _open_hunt_to_resume(root: Path, options: argparse.Namespace) -> tuple[Night
         raise PlanError(f"--resume: the hunt has its options already, so leave out {given[0]}")
     if options.checklist:
         raise PlanError("--resume: the hunt has its options already, so leave out --checklist")
-    directory = next(filter(record.is_hunt, record.list_nights(root)), None)
+    directory = next(filter(night_files.is_hunt, night_files.list_nights(root)), None)
     if directory is None:
         raise PlanError(f"--resume: there is no hunt in {root}")
-    writer = record.NightRecordWriter(directory)
+    writer = night_files.NightRecordWriter(directory)
     try:
         stored, hunt, budget = writer.record, writer.record.hunt, run.budget
         assert hunt is not None

@@ -34,10 +34,11 @@ from splitbrain.harness.cli._trust import add_trust_option
 from splitbrain.harness.options import RunOptions, add_option_groups, read_options, resolve, stored
 from splitbrain.harness.options.fault_plans import describe_with_plan_line
 from splitbrain.harness.options.numbers import parse_count
-from splitbrain.harness.store import KEPT, StoreError
+from splitbrain.harness.store import KEPT, StoreError, night_files
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store.location import find_default_store
-from splitbrain.harness.store.night import EntryRecord, NightRecord, NightRecordWriter
+from splitbrain.harness.store.night import EntryRecord, NightRecord
+from splitbrain.harness.store.night_files import NightRecordWriter
 from splitbrain.harness.trust import TrustRequired
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.world import WorldWithWarnings
@@ -163,7 +164,7 @@ def _open_night(
     if options.resume:
         writer = _open_night_to_resume(root, options)
     else:
-        writer = record.create_night(root, *_plan_night_and_hunts(read_options(options), options.plan))
+        writer = night_files.create_night(root, *_plan_night_and_hunts(read_options(options), options.plan))
     try:
         if options.resume and not options.trust:
             _check_night_is_trusted(writer)
@@ -208,10 +209,10 @@ def _open_night_to_resume(root: Path, options: argparse.Namespace) -> NightRecor
     given = plan.list_plan_override_arguments(options)
     if options.plan is not None or given:
         raise PlanError(f"--resume: the night has a plan already, so leave out {options.plan or given[0]}")
-    folder = next((one for one in record.list_nights(root) if not record.is_hunt(one)), None)
+    folder = next((one for one in night_files.list_nights(root) if not night_files.is_hunt(one)), None)
     if folder is None:
         raise PlanError(f"--resume: there is no night in {root}")
-    writer = record.NightRecordWriter(folder)
+    writer = night_files.NightRecordWriter(folder)
     night = writer.record
     if night.finished is not None:
         writer.close()

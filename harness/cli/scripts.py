@@ -63,7 +63,7 @@ from splitbrain.harness.records.spec import BaseSpec
 from splitbrain.harness.run.checking import pick_most_severe_outcome
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.scenarios.scenario import Scenario
-from splitbrain.harness.store import marking, night, ownership, paths, redaction
+from splitbrain.harness.store import marking, night_files, ownership, paths, redaction
 from splitbrain.harness.store.failures import list_all_failures
 from splitbrain.harness.store.signatures import list_keys
 from splitbrain.harness.store.upgrade.failure_names import (
@@ -144,7 +144,7 @@ def shrink_to_script(options: argparse.Namespace, source: Path) -> int:
     confirmed = _read_confirmed_script(options, failure) if failure and source.is_dir() else None
     first = [confirmed, *first] if confirmed else first
     out = options.out or (
-        source.resolve() / night.SMALL if source.is_dir() else source.with_suffix(".small.json")
+        source.resolve() / night_files.SMALL if source.is_dir() else source.with_suffix(".small.json")
     )
     if not out.parent.is_dir():
         raise WrongOption(f"{out}: there is no directory {out.parent}")
@@ -262,7 +262,7 @@ def _explain_fruitless_search(trials: Sequence[Observation], jobs: int) -> tuple
 
 def _read_confirmed_script(options: argparse.Namespace, failure: RepeatedFailure) -> Candidate | None:
     """Return the smallest script with which the failure has repeated, if its run still exists."""
-    if failure.smallest is None or not (path := failure.smallest / night.FAULT_SCRIPT).exists():
+    if failure.smallest is None or not (path := failure.smallest / night_files.FAULT_SCRIPT).exists():
         return None
     confirmed = scenario.read(paths.require_safe_path(path))
     if confirmed.script is None:
@@ -338,7 +338,11 @@ def _choose_symptom(
 
 def _get_generated_test_path(out: Path) -> Path:
     """Return a path beside `out` that no test of the user's has."""
-    stem = Path(night.TEST).stem if out.name == night.SMALL else "test_" + re.sub(r"\W", "_", out.stem)
+    stem = (
+        Path(night_files.TEST).stem
+        if out.name == night_files.SMALL
+        else "test_" + re.sub(r"\W", "_", out.stem)
+    )
     names = chain([f"{stem}.py"], (f"{stem}_{number}.py" for number in itertools.count(2)))
     return next(filter(ownership.may_write, map(out.with_name, names)))
 

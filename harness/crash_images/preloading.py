@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from splitbrain.harness import assembly
+from splitbrain.harness import assembly, checker_assembly
 from splitbrain.harness.crash_images.jobs import ImageJob, preload_modules
 from splitbrain.harness.history import History
 from splitbrain.harness.support.kernels import dispatch
@@ -24,5 +24,5 @@ def prepare_workers(job: ImageJob, *, loads_kernels: bool) -> None:
         dispatch.disable_interpreter()
         history = History.read(recording.directory / "history.jsonl", keep=False)
         sample = History(history.ops[:_SAMPLE_EVENTS])
-        for checker in assembly.build_in_process_checkers(assembly.build_test(record)):
+        for checker in checker_assembly.build_in_process_checkers(assembly.build_test(record)):
             checker.check(sample)

@@ -50,10 +50,10 @@ from splitbrain.harness.store import (
     run_directory,
     setup_record,
 )
-from splitbrain.harness.store.night import ImageStatistics
 from splitbrain.harness.store.run_directory import CRASH_IMAGE, LOCK, UNCONFIRMED_IMAGE
 from splitbrain.harness.store.setup_record import SetupRecord
 from splitbrain.harness.store.signatures import list_keys, split_by_symptom
+from splitbrain.harness.store.trial_records import ImageStatistics
 from splitbrain.harness.store.unfinished import IMAGE_SCRATCH, build_unfinished_problem, remove_scratch_files
 from splitbrain.harness.support.kernels import dispatch
 from splitbrain.harness.support.terminal import make_printable, pluralize

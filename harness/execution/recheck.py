@@ -10,7 +10,8 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.harness import assembly, registry, store, trust
+from splitbrain.harness import assembly, registry, run_metadata, store, trust
+from splitbrain.harness.execution import stored_test
 from splitbrain.harness.run.checking import decide_outcome
 from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.test import Test
@@ -34,7 +35,7 @@ def load_stored_test(directory: Path, *, untrusted: bool = False, own_code_only:
         except FileNotFoundError:
             results = None
         record = _upgrade_legacy_test_record(record, results, untrusted)
-    return assembly.build_test_for_recheck(record, untrusted=untrusted)
+    return stored_test.build_test_for_recheck(record, untrusted=untrusted)
 
 
 def suggest_trust_flag(directory: Path, record: TestRecord) -> list[str]:
@@ -88,10 +89,10 @@ def _upgrade_legacy_test_record(record: TestRecord, results: Results | None, unt
         if record.said is None:
             raise
         test = assembly.build_test(record, from_record=True)
-    said = record.said or assembly.collect_adapter_and_world_properties(
+    said = record.said or run_metadata.collect_adapter_and_world_properties(
         test, registry.create_world(record.world)
     )
-    judging = assembly.collect_verdict_settings(test)
+    judging = run_metadata.collect_verdict_settings(test)
     judging.collects_evidence = judging.judges_convergence = judging.judges_mismatches = False
     if results is not None:
         verdicts = {verdict.checker: verdict.valid for verdict in results.verdicts}

@@ -171,7 +171,8 @@ def _warm_up_linearizability_search() -> None:
 
     The history writes one value twice, which makes the checker use its search.
     """
-    from splitbrain.harness.assembly import build_checkers, build_test
+    from splitbrain.harness.assembly import build_test
+    from splitbrain.harness.checker_assembly import build_checkers
     from splitbrain.harness.history import History, Op
     from splitbrain.harness.run.checking import check_history_and_decide_outcome
 

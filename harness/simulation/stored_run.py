@@ -5,7 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 from splitbrain.harness import registry, store
-from splitbrain.harness.assembly import build_checkers, build_test
+from splitbrain.harness.assembly import build_test
+from splitbrain.harness.checker_assembly import build_checkers
 from splitbrain.harness.history import History, encode
 from splitbrain.harness.portable import write_new_record
 from splitbrain.harness.reading.results import write_results_and_report

@@ -10,7 +10,7 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
-from splitbrain.harness import assembly, execution, registry, store
+from splitbrain.harness import assembly, checker_assembly, execution, registry, store
 from splitbrain.harness.campaigns.night.gate import Gate, read_kept_records
 from splitbrain.harness.history import History
 from splitbrain.harness.options import RunOptions, resolve
@@ -94,7 +94,7 @@ def preload_modules(job: RunJob) -> None:
         start_hub_server()
     for name in ("run_page", "issue"):
         importlib.import_module(f"splitbrain.harness.reading.report.{name}")
-    assembly.build_checkers(assembly.build_test(job.record))
+    checker_assembly.build_checkers(assembly.build_test(job.record))
     pages.compile_report_templates()
     if get_world_traits(job.record.world).is_local:
         resolve.build_world(job.options).find_setup_problem()  # the result of the probe is cached

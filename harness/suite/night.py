@@ -18,8 +18,7 @@ from splitbrain.harness.options.fault_plans import format_plan_id
 from splitbrain.harness.reading.index.reasons import describe_reason
 from splitbrain.harness.reading.judge.nights import judge_night
 from splitbrain.harness.reading.judge.reasons import Reason
-from splitbrain.harness.store import StoreError
-from splitbrain.harness.store import night as record
+from splitbrain.harness.store import StoreError, night_files
 from splitbrain.harness.store.night import EntryRecord
 from splitbrain.harness.suite.run import explain_failure, record_outcome, xfail_if_open
 from splitbrain.harness.support.terminal import make_lines_printable
@@ -42,7 +41,7 @@ class PytestNightRunner:
             self._record = plan_night(options, None if options.plan is None else Path(options.plan))
         self.tests = {_format_test_id(entry): entry for entry in self._record.entries}
         """The entries by test ID, in the order of the plan."""
-        self._record_writer: record.NightRecordWriter | None = None
+        self._record_writer: night_files.NightRecordWriter | None = None
         self._finished: Generator[EntryRecord, None, None] | None = None
         self._done: dict[tuple[str, ...], EntryRecord] = {}
 
@@ -64,7 +63,7 @@ class PytestNightRunner:
             ids = {one for spec in selected if spec is not None for one in spec.params.values()}
             self._record.entries = [one for name, one in self.tests.items() if name in ids]
             with explain_failed_start(self.root):
-                self._record_writer = record.create_night(self.root, self._record)
+                self._record_writer = night_files.create_night(self.root, self._record)
             publish_night(self.root)
             self._finished = Scheduler(self._record_writer, self.root, LocalPool()).run_entries()
         assert self._finished is not None
@@ -136,8 +135,8 @@ class PlannedRun:
             for run in entry.runs
             if run.folder and not directory.samefile(self._night.root / run.folder)
         ]
-        if (directory / record.TEST).exists():
-            lines.append(f"small:  {directory / record.TEST}")
+        if (directory / night_files.TEST).exists():
+            lines.append(f"small:  {directory / night_files.TEST}")
         pytest.fail("\n".join(lines), pytrace=False)
 
 

@@ -18,7 +18,7 @@ import yaml
 
 from splitbrain.harness.campaigns.hunt.checklist import read_last_tried
 from splitbrain.harness.campaigns.night import plan
-from splitbrain.harness.store import list_runs, night
+from splitbrain.harness.store import list_runs, night, night_files
 from splitbrain.workloads import get_workload_class_paths
 from tests.docs.ci_examples import EXAMPLES, STORE, list_published_patterns, upload
 from tests.support import tally
@@ -206,7 +206,7 @@ def test_a_night_with_only_the_cache_is_compared_with_the_last(
     assert code == 64 and "resuming needs the private file night.json" in output
     assert shell(command, tmp_path, environment)[0] == 1
     assert "1 unresolved failure" in (root / "summary.md").read_text()
-    [second], [first] = (record.entries for record in night.read_recent_nights(root))
+    [second], [first] = (record.entries for record in night_files.read_recent_nights(root))
     assert (second.priority, second.seed) == (night.FAILED_BEFORE, first.seed)
     assert shell(f"splitbrain clean {STORE} --all", tmp_path, environment)[0] == 0
     assert {file.name for file in root.rglob("*.*")} <= {".gitignore", "splitbrain-store.txt"}
@@ -223,7 +223,7 @@ def test_a_hunt_with_only_the_cache_continues_its_table(tmp_path: Path, environm
     cells = []
     for _ in range(2):
         print(shell(f"splitbrain night night.toml --store={STORE}", tmp_path, environment)[1])
-        [record] = night.read_hunts(night.list_nights(tmp_path / STORE)[0])
+        [record] = night_files.read_hunts(night_files.list_nights(tmp_path / STORE)[0])
         cells.append({entry.cell for entry in record.entries if entry.cell})
         keep_only_cache(WORKFLOW, tmp_path)
         assert not find_leaks(read_public_files(tmp_path / STORE), "swordfish")

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.store import night, read_results
+from splitbrain.harness.store import night_files, read_results
 
 SCRIPTS = Path(sys.executable).parent
 HUNT = "splitbrain hunt --system=memory --workload=set --time-limit=300ms --jobs=1 --trials=2 --seed=1"
@@ -78,11 +78,11 @@ def test_a_document_without_a_reader_leaves_only_the_usual_output():
 
 def test_a_hunt_can_be_resumed():
     assert close_after(start(HUNT), "") == (141, "")
-    (directory,) = night.list_nights(Path("store"))
-    assert night.read(directory).finished is None
+    (directory,) = night_files.list_nights(Path("store"))
+    assert night_files.read(directory).finished is None
     with start("splitbrain hunt --resume") as resumed:
         output = resumed.communicate()
-    assert night.read(directory).finished is not None, output
+    assert night_files.read(directory).finished is not None, output
 
 
 def test_real_nodes_are_stopped_and_their_run_is_no_pass(real_processes, tmp_path):

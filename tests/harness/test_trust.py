@@ -18,7 +18,7 @@ from splitbrain.harness.cli import main
 from splitbrain.harness.reading.index.suggestions import suggest_reruns
 from splitbrain.harness.reading.report import embedded_run
 from splitbrain.harness.scenarios.scenario import Fault, Scenario, check_trust, encode, suggest_trust_flag
-from splitbrain.harness.store import night, software_versions
+from splitbrain.harness.store import night, night_files, software_versions
 from splitbrain.harness.suite.run import explain_failure
 from tests.support.commands import require_programs
 
@@ -337,7 +337,7 @@ def interrupted_night(**fields):
         versions={},
         entries=[night.EntryRecord(**entry | fields)],
     )
-    night.create_night(Path("store"), record).close()
+    night_files.create_night(Path("store"), record).close()
 
 
 @pytest.mark.parametrize(

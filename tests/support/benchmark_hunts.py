@@ -3,7 +3,7 @@
 import json
 
 from splitbrain.harness import store
-from splitbrain.harness.store import night
+from splitbrain.harness.store import night, trial_records
 from splitbrain.harness.store.checklist import Cell
 from splitbrain.harness.verdict import Evidence, Excuse, Verdict
 
@@ -40,7 +40,7 @@ def write_trial(root, faults, anomaly, cell=None):
         verdict.valid = results.outcome = "allowed"
         verdict.excuse = Excuse("exemption", "fixed-addresses", "It does not promise that.")
     store.write(directory / "verdicts.json", results)
-    trial = night.TrialRecord(symptoms=[], faults={}, aimed=0, events=[])
+    trial = trial_records.TrialRecord(symptoms=[], faults={}, aimed=0, events=[])
     run = night.RunRecord(folder=str(directory.relative_to(root)), outcome=results.outcome, trial=trial)
     names = {"system": "app.toml", "world": "netns", "workload": "invariant", "nemesis": "kill"}
     return night.EntryRecord(**names, seed=1, state="done", runs=[run], cell=cell, is_advisory=is_advisory)

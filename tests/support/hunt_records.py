@@ -4,7 +4,7 @@ from itertools import count
 
 from splitbrain.harness.records.run import FailureRecord
 from splitbrain.harness.records.standings import Standing
-from splitbrain.harness.store import night
+from splitbrain.harness.store import night, trial_records
 from splitbrain.harness.store.checklist import Cell, ChecklistRecord, PlannedCell
 from splitbrain.harness.store.impact import Exercise, Impact
 
@@ -18,7 +18,7 @@ def build_trial(outcome, *faults, cell=None, workload="set", is_open=False, has_
     hits = tuple((kind, tuple(services)) for kind, *services in map(str.split, faults))
     if cell:
         fields.setdefault("impact", Impact(requests=50, fault_seconds=5))
-    trial = night.TrialRecord(
+    trial = trial_records.TrialRecord(
         symptoms=keys,
         failures=[FailureRecord(symptom=key, evidence=DECLINED) for key in keys],
         faults={kind: 1 for kind, _ in hits},

@@ -7,7 +7,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from splitbrain.harness.store import night as record
+from splitbrain.harness.store import night_files
 from splitbrain.harness.store.night import NightRecord
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -25,7 +25,7 @@ def begin(cwd: Path, *arguments: str) -> subprocess.Popen[str]:
 
 
 def last(cwd: Path) -> NightRecord:
-    return record.read(record.list_nights(cwd / "store")[0])
+    return night_files.read(night_files.list_nights(cwd / "store")[0])
 
 
 def plan(cwd: Path, text: str) -> str:

@@ -12,12 +12,12 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness import store
-from splitbrain.harness.assembly import build_checkers, build_test
+from splitbrain.harness.assembly import build_test
+from splitbrain.harness.checker_assembly import build_checkers
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.run import checking
 from splitbrain.harness.run.loop import run_synchronously
-from splitbrain.harness.store import Results, TestRecord
-from splitbrain.harness.store import night as record
+from splitbrain.harness.store import Results, TestRecord, night_files
 from splitbrain.harness.store.night import EntryRecord, NightRecord, PlanRecord
 from splitbrain.harness.worlds.memory import Memory
 
@@ -121,7 +121,7 @@ def entry(workload: str, **what: Any) -> EntryRecord:
 
 def plan(nights_: Nights, *entries: EntryRecord) -> None:
     """Say that these were planned for the first night."""
-    folder = nights_.root / record.FOLDER / "20260302T220000"
+    folder = nights_.root / night_files.FOLDER / "20260302T220000"
     folder.mkdir(parents=True)
     told = NightRecord(
         started="", plan=PlanRecord(path=None, text=""), budget_seconds=60, versions={}, entries=list(entries)

@@ -14,7 +14,8 @@ from splitbrain.harness.campaigns.hunt.search import Search
 from splitbrain.harness.campaigns.hunt.session import create_hunt_record
 from splitbrain.harness.campaigns.hunt.space import build_trial_space
 from splitbrain.harness.campaigns.night.demands import OVERHEAD_SECONDS
-from splitbrain.harness.store.night import ImageStatistics, RunRecord, TrialRecord, read_plan
+from splitbrain.harness.store.night import RunRecord, read_plan
+from splitbrain.harness.store.trial_records import ImageStatistics, TrialRecord
 
 
 class VirtualHunt:

@@ -11,7 +11,8 @@ import pytest
 
 from splitbrain.checkers.locks import Locks
 from splitbrain.harness import generator as gen
-from splitbrain.harness.assembly import build_checkers, build_test
+from splitbrain.harness.assembly import build_test
+from splitbrain.harness.checker_assembly import build_checkers
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.generator.simulate import simulate
 from splitbrain.harness.history import History, Op

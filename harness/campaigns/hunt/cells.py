@@ -46,7 +46,7 @@ from splitbrain.harness.run.capacity import UTILIZATION
 from splitbrain.harness.run.starvation import compute_conclusive_seconds
 from splitbrain.harness.store.checklist import FAILOVER_PREFIX, Cell
 from splitbrain.harness.store.chosen_load import OPERATIONS_MIN
-from splitbrain.harness.store.night import MeasuredLoad
+from splitbrain.harness.store.trial_records import MeasuredLoad
 from splitbrain.harness.systems.addresses import explain_fixed_addresses
 from splitbrain.harness.workload_profile import get_profile
 

@@ -34,7 +34,7 @@ from splitbrain.harness.campaigns.night.plan import PlanError, Trial
 from splitbrain.harness.reading.judge.cells import judge_cell
 from splitbrain.harness.reading.judge.hunts import find_deciding_cells
 from splitbrain.harness.run.capacity import UTILIZATION
-from splitbrain.harness.store import night
+from splitbrain.harness.store import night, night_files
 from splitbrain.harness.store.checklist import Cell, ChecklistRecord, Mode, PlannedCell
 from splitbrain.harness.store.night import EntryRecord, HuntRecord, NightRecord
 
@@ -185,10 +185,10 @@ class _StoredHunt(msgspec.Struct):
 def read_last_tried(root: Path, hunt: HuntRecord) -> dict[Cell, float]:
     """Return when the store's hunts of the same system last tried each cell. Damaged records are skipped."""
     times: dict[Cell, float] = {}
-    for folder in night.list_nights(root)[: night.EARLIER_NIGHTS_MAX]:
-        for directory in (folder, *night.list_hunts(folder)):
+    for folder in night_files.list_nights(root)[: night_files.EARLIER_NIGHTS_MAX]:
+        for directory in (folder, *night_files.list_hunts(folder)):
             with suppress(store.StoreError, OSError):
-                other = night.read_fields(directory, _StoredHunt).hunt
+                other = night_files.read_fields(directory, _StoredHunt).hunt
                 if other and other.checklist and _identify(other) == _identify(hunt):
                     for planned in other.checklist.cells:
                         times[planned.cell] = max(planned.last_tried, times.get(planned.cell, 0.0))

@@ -45,8 +45,9 @@ from splitbrain.harness.faults.plan_files import load_plan
 from splitbrain.harness.faults.plan_text import parse_plan
 from splitbrain.harness.options import WrongOption
 from splitbrain.harness.store import FAILED
-from splitbrain.harness.store.night import EntryRecord, ImageStatistics, NightRecord
+from splitbrain.harness.store.night import EntryRecord, NightRecord
 from splitbrain.harness.store.places import Route
+from splitbrain.harness.store.trial_records import ImageStatistics
 from splitbrain.harness.worlds.capabilities import DISK_JOURNAL
 from splitbrain.harness.worlds.catalogue import get_world_traits
 

@@ -20,8 +20,9 @@ from splitbrain.harness.campaigns.night.scheduler import is_resumable
 from splitbrain.harness.campaigns.night.work import classify_missing_dependency
 from splitbrain.harness.options import WrongOption, parse_run_options
 from splitbrain.harness.registry import UnknownName
-from splitbrain.harness.store import night
-from splitbrain.harness.store.night import EntryRecord, NightRecord, NightRecordWriter
+from splitbrain.harness.store import night, night_files
+from splitbrain.harness.store.night import EntryRecord, NightRecord
+from splitbrain.harness.store.night_files import NightRecordWriter
 from splitbrain.harness.workers.pool import WorkerPool
 from splitbrain.harness.worlds import SetupError
 
@@ -47,7 +48,7 @@ def iter_remaining_hunt_trials(writer: NightRecordWriter) -> Iterator[EntryRecor
 
     The entries are the unfinished trials, plus placeholders for the trials that have not been drawn yet.
     """
-    for record in map(night.read, night.list_hunts(writer.folder)):
+    for record in map(night_files.read, night_files.list_hunts(writer.folder)):
         if record.finished is None and record.hunt is not None:
             yield from build_placeholder_trials(record.hunt.options)
             yield from filter(is_resumable, record.entries)
@@ -67,7 +68,7 @@ def run_unfinished_hunts(
     """
     if writer.is_resumed:
         _read_kept_failures_again(writer)
-    for directory in night.list_hunts(writer.folder):
+    for directory in night_files.list_hunts(writer.folder):
         with closing(NightRecordWriter(directory)) as hunt:
             record, spent_before = hunt.record, hunt.record.spent_seconds
             if record.finished is None:
@@ -82,7 +83,7 @@ def run_unfinished_hunts(
 
 def _read_kept_failures_again(writer: NightRecordWriter) -> None:
     """Give the unfinished hunts today's kept failures. Raises PlanError."""
-    for directory in night.list_hunts(writer.folder):
+    for directory in night_files.list_hunts(writer.folder):
         with closing(NightRecordWriter(directory)) as hunt:
             if hunt.record.finished is None and hunt.record.hunt is not None:
                 trials = build_placeholder_trials(hunt.record.hunt.options)

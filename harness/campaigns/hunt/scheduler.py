@@ -26,7 +26,8 @@ from splitbrain.harness.campaigns.night import scheduler
 from splitbrain.harness.campaigns.night.context import TrialContext
 from splitbrain.harness.campaigns.night.demands import Demand
 from splitbrain.harness.campaigns.night.work import EntryJob
-from splitbrain.harness.store.night import EntryRecord, NightRecordWriter
+from splitbrain.harness.store.night import EntryRecord
+from splitbrain.harness.store.night_files import NightRecordWriter
 from splitbrain.harness.workers.cutoff import compute_overtime_seconds
 from splitbrain.harness.workers.local import LocalPool
 from splitbrain.harness.workers.pool import WorkerPool

@@ -37,7 +37,8 @@ from splitbrain.harness.reading.report.issue import write_issue
 from splitbrain.harness.reading.report.issue_files import find_issue
 from splitbrain.harness.store.checklist import Mode
 from splitbrain.harness.store.fallback import format_fallback_notices
-from splitbrain.harness.store.night import OUT_OF_TIME, HuntRecord, NightRecord, NightRecordWriter, PlanRecord
+from splitbrain.harness.store.night import OUT_OF_TIME, HuntRecord, NightRecord, PlanRecord
+from splitbrain.harness.store.night_files import NightRecordWriter
 from splitbrain.harness.support.terminal import pluralize
 from splitbrain.harness.workers.local import LocalPool
 from splitbrain.harness.workers.pool import WorkerPool

@@ -40,7 +40,7 @@ from splitbrain.harness.records.options import Roles
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.scenarios.fault_script import ScriptStep
 from splitbrain.harness.scenarios.scenario import Scenario
-from splitbrain.harness.store import night, paths, redaction
+from splitbrain.harness.store import night_files, paths, redaction
 from splitbrain.harness.store.run_directory import CRASH_IMAGE
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
@@ -84,7 +84,7 @@ def build_candidates(problem: Problem) -> Candidates:
             raise NoScript("the run has lost its scenario.json")
         return _build_for_scripts(SimulationBuilder(exact, failure), exact, problem, failure.seen)
     base, recorded = extract_script(record, history, problem.key, directory)
-    failed = _read_scenario(directory / night.FAULT_SCRIPT, problem.key)
+    failed = _read_scenario(directory / night_files.FAULT_SCRIPT, problem.key)
     if failed is not None:
         idle = ScriptExperiment(failed).observe(directory, store.read_results(directory)).idle[problem.key]
         failed = rest if idle and is_valid(rest := remove_idle_faults(failed, idle)) else failed

@@ -35,7 +35,7 @@ from splitbrain.harness.records.failure_kinds import (
     is_same_family,
     join_key,
 )
-from splitbrain.harness.store import Results, TestRecord, night, run_directory
+from splitbrain.harness.store import Results, TestRecord, night, night_files, run_directory
 from splitbrain.harness.store.repeats import ControlResult
 
 _UNREADABLE = (store.StoreError, BrokenHistory, OSError)
@@ -286,9 +286,11 @@ def _find_in_hunts(problem: Problem, directories: Sequence[Path]) -> Sightings |
 
 
 def _read_hunts(root: Path) -> Iterator[night.NightRecord]:
-    for folder in night.list_nights(root):
+    for folder in night_files.list_nights(root):
         with suppress(*_UNREADABLE):
-            yield from [night.read(folder)] if night.is_hunt(folder) else night.read_hunts(folder)
+            yield from (
+                [night_files.read(folder)] if night_files.is_hunt(folder) else night_files.read_hunts(folder)
+            )
 
 
 def _read_observation(directory: Path | None) -> Observation | None:

@@ -12,7 +12,7 @@ import msgspec
 
 from splitbrain.harness import store
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
-from splitbrain.harness.store import night
+from splitbrain.harness.store import night_files
 from splitbrain.harness.store.night import NightRecord
 
 
@@ -90,7 +90,7 @@ class TrialContext(msgspec.Struct, kw_only=True):
         """Return the context with the trials that have ended meanwhile, if the hunt's record can be read."""
         with suppress(store.StoreError, OSError):
             if self.night:
-                record = night.read(Path(self.night))
+                record = night_files.read(Path(self.night))
                 return self.from_record(record, self.night, before, workload=self.workload)
         return self
 

@@ -10,7 +10,8 @@ from splitbrain.harness.campaigns.night import order, plan
 from splitbrain.harness.campaigns.night.demands import Demand
 from splitbrain.harness.options import Options, RunOptions, read_options, resolve
 from splitbrain.harness.records.standings import KeptRecord
-from splitbrain.harness.store.night import NightRecord, read_recent_nights
+from splitbrain.harness.store.night import NightRecord
+from splitbrain.harness.store.night_files import read_recent_nights
 
 
 def plan_night(options: RunOptions | Options, path: Path | None) -> NightRecord:

@@ -10,7 +10,7 @@ Rules
    Neither exception overtakes the test of a claim (`harness.reading.index.claims`).
 3. A worker's update is saved before the worker continues, so its death costs only its own entry.
 4. However the night ends, its workers end first, and the record has their states. If the night is killed, its
-   workers die too, and `harness.store.night.read` reports them as interrupted.
+   workers die too, and `harness.store.night_files.read` reports them as interrupted.
 5. No entry starts without enough free disk space for its files.
 6. If the pool gives up a worker that has stalled, its run is `unknown`, and the night goes on.
 7. The rows of the simulated order take turns until the budget ends. They have a pool of their own beside the
@@ -43,13 +43,8 @@ from splitbrain.harness.reading import index
 from splitbrain.harness.reading.index.claims import is_claim_test
 from splitbrain.harness.simulation.sweep import RUNS_PER_PROCESS
 from splitbrain.harness.store import StoreError
-from splitbrain.harness.store.night import (
-    FAILED_FOR_REAL,
-    OUT_OF_TIME,
-    STOPPED,
-    EntryRecord,
-    NightRecordWriter,
-)
+from splitbrain.harness.store.night import FAILED_FOR_REAL, OUT_OF_TIME, STOPPED, EntryRecord
+from splitbrain.harness.store.night_files import NightRecordWriter
 from splitbrain.harness.workers.interrupts import defer_ctrl_c
 from splitbrain.harness.workers.local import LocalPool
 from splitbrain.harness.workers.pool import Stall, Worker, WorkerPool

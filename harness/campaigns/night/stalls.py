@@ -15,8 +15,9 @@ from splitbrain.harness.options import rerun, resolve
 from splitbrain.harness.portable import write_new_record
 from splitbrain.harness.reading.results import write_results_and_report
 from splitbrain.harness.store import ProblemRecord, Results, TestRecord
-from splitbrain.harness.store.night import EntryRecord, RunRecord, TrialRecord
+from splitbrain.harness.store.night import EntryRecord, RunRecord
 from splitbrain.harness.store.signatures import list_keys
+from splitbrain.harness.store.trial_records import TrialRecord
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
 

@@ -11,7 +11,7 @@ from typing import NoReturn
 
 from splitbrain.harness.reading import index
 from splitbrain.harness.reading.index import unstarted
-from splitbrain.harness.store import NewerFormat, check_directory_formats, night
+from splitbrain.harness.store import NewerFormat, check_directory_formats, night_files
 from splitbrain.harness.store.location import find_default_store
 from splitbrain.harness.support.secrecy import hide_recent_secrets
 from splitbrain.harness.support.secrecy.context import redact_source
@@ -36,7 +36,7 @@ def announce_night(arguments: Sequence[str]) -> None:
     with suppress(argparse.ArgumentError, NewerFormat, OSError):  # the command reports these
         options = parser.parse_known_args(arguments)[0]
         root = Path(options.store or find_default_store())
-        for folder in night.list_nights(root)[:1] if options.resume else ():
+        for folder in night_files.list_nights(root)[:1] if options.resume else ():
             check_directory_formats(folder)  # a newer release's night keeps its pages
         if not options.runs_nothing:
             unstarted.write_notice(root)

@@ -31,7 +31,7 @@ from splitbrain.harness.scenarios import formatting, scenario
 from splitbrain.harness.simulation import sweep
 from splitbrain.harness.simulation.cores import CORES
 from splitbrain.harness.simulation.stored_run import store_core_run, store_run
-from splitbrain.harness.store import TestRecord, marking, night
+from splitbrain.harness.store import TestRecord, marking, night_files
 from splitbrain.harness.store.night import EntryRecord, RunRecord
 
 SHRINK_SECONDS = 300.0
@@ -175,8 +175,10 @@ def _shrink_failed_run(runs: EntryRuns, folder: Path) -> None:
         return
     except KeyboardInterrupt:
         pass  # keep the smallest scenario so far
-    scenario.write(smallest, folder / night.SMALL)
-    (folder / night.SCRIPT).write_text(formatting.format_timeline(smallest) + "\n")
-    (folder / night.TEST).write_text(formatting.format_as_pytest_test(smallest, folder / night.TEST))
+    scenario.write(smallest, folder / night_files.SMALL)
+    (folder / night_files.SCRIPT).write_text(formatting.format_timeline(smallest) + "\n")
+    (folder / night_files.TEST).write_text(
+        formatting.format_as_pytest_test(smallest, folder / night_files.TEST)
+    )
     marking.hide_from_pytest(folder)
     refresh_archive(folder)

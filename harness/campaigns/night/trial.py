@@ -25,9 +25,9 @@ from splitbrain.harness.records.options import map_services
 from splitbrain.harness.store import Results, StoreError, read, read_test_record, setup_record
 from splitbrain.harness.store.coverage import collect_passing_findings
 from splitbrain.harness.store.impact import Impact
-from splitbrain.harness.store.night import ImageStatistics, MeasuredLoad, TrialRecord
 from splitbrain.harness.store.run_directory import UNCONFIRMED_IMAGE
 from splitbrain.harness.store.signatures import list_keys, list_red_failures
+from splitbrain.harness.store.trial_records import ImageStatistics, MeasuredLoad, TrialRecord
 from splitbrain.harness.store.upgrade.failure_names import map_symptom_names
 from splitbrain.harness.verdict import LATE, NO_TAKEOVER, TAKEOVER_WAIT
 

@@ -18,7 +18,7 @@ from splitbrain.harness import store
 from splitbrain.harness.faults.operations import is_fault_start, parse_fault_name
 from splitbrain.harness.reading import report
 from splitbrain.harness.scenarios.scenario import Scenario, suggest_trust_flag
-from splitbrain.harness.store import night, paths, repeats
+from splitbrain.harness.store import night_files, paths, repeats
 from splitbrain.harness.store.repeats import FaultSet, Repeats
 
 
@@ -45,7 +45,7 @@ def identify_fault_set(scenario: Scenario) -> FaultSet:
 
 def find_rerun_file(directory: Path) -> Path:
     """Return the path of a run's fault script, or else of its scenario."""
-    script = directory / night.FAULT_SCRIPT
+    script = directory / night_files.FAULT_SCRIPT
     return script if script.exists() else directory / "scenario.json"
 
 

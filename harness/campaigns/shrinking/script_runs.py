@@ -30,7 +30,7 @@ from splitbrain.harness.scenarios.replay import replay
 from splitbrain.harness.scenarios.running import has_only_missed_faults
 from splitbrain.harness.scenarios.scenario import Scenario, write
 from splitbrain.harness.store import Results, paths
-from splitbrain.harness.store.night import FAULT_SCRIPT
+from splitbrain.harness.store.night_files import FAULT_SCRIPT
 from splitbrain.harness.store.signatures import shows_symptom
 from splitbrain.harness.store.upgrade.failure_names import translate_name
 from splitbrain.harness.trust import search_path

@@ -30,7 +30,17 @@ import msgspec
 from splitbrain.harness.reading.index import digests, nights
 from splitbrain.harness.reading.index.remarks import FINDING
 from splitbrain.harness.reading.index.view import build_night_view
-from splitbrain.harness.store import FAILED, KEPT, LOCK, StoreError, file_locks, marking, night, ownership
+from splitbrain.harness.store import (
+    FAILED,
+    KEPT,
+    LOCK,
+    StoreError,
+    file_locks,
+    marking,
+    night,
+    night_files,
+    ownership,
+)
 from splitbrain.harness.store.unfinished import list_scratch_files
 
 _SETTLE_SECONDS = 10.0
@@ -80,8 +90,8 @@ class StoreCleaner:
         sizes = {
             name: _measure(self._list_night_files(name)) + len(msgspec.json.encode(summaries[name]))
             for name in names[:-1]
-            if not night.is_running(self._root / night.FOLDER / name)
-            if self._root / night.FOLDER / name not in self._undeletable
+            if not night_files.is_running(self._root / night_files.FOLDER / name)
+            if self._root / night_files.FOLDER / name not in self._undeletable
         }
         forgotten: set[str] = set()
         has_deleted = False
@@ -91,7 +101,7 @@ class StoreCleaner:
                 oldest = next((name for name in sizes if not self._has_any_run(summaries[name])), None)
             if oldest is not None:
                 excess -= sizes.pop(oldest)
-                self._delete(self._root / night.FOLDER / oldest, self._list_night_files(oldest))
+                self._delete(self._root / night_files.FOLDER / oldest, self._list_night_files(oldest))
                 forgotten.add(oldest)
             elif runs:
                 files = ownership.list_run_files(run := runs.pop(0))
@@ -106,7 +116,7 @@ class StoreCleaner:
     def delete_history(self) -> None:
         """Delete the nights, the index, and what hunts and surveys have learned."""
         for directory in ownership.list_nights(self._root):
-            if not night.is_running(directory):
+            if not night_files.is_running(directory):
                 self._delete(directory, ownership.list_night_files(directory))
         for path in self._list_index_files():
             self._delete(path, [path])
@@ -151,7 +161,7 @@ class StoreCleaner:
 
     def _list_idle_runs(self) -> list[Path]:
         """Return the runs that may be deleted (rule 1), in the order of rule 4."""
-        running = [path for path in ownership.list_nights(self._root) if night.is_running(path)]
+        running = [path for path in ownership.list_nights(self._root) if night_files.is_running(path)]
         needed = {self._root / run for record in _read_records(running) for run in record.list_runs()}
         runs = {run for root in self._list_idle_stores() for run in ownership.iter_runs(root)}
         return sorted(filter(_is_idle, runs - needed - self._undeletable), key=self._rank)
@@ -162,7 +172,7 @@ class StoreCleaner:
         return run in self._evidence, outcome in FAILED, outcome not in KEPT, stamp, int(number or 1), run
 
     def _list_night_files(self, name: str) -> list[Path]:
-        directory = self._root / night.FOLDER / name
+        directory = self._root / night_files.FOLDER / name
         is_own = ownership.is_night(directory) and not directory.parent.is_symlink()
         return ownership.list_night_files(directory) if is_own else []
 
@@ -206,7 +216,7 @@ class StoreCleaner:
 
 def _list_evidence(snapshot: nights.StoreSnapshot) -> Iterator[str]:
     """Yield the runs of rule 3. A single run after a night, such as a replay, is a night of its own."""
-    planned = {folder.name for folder in night.list_nights(snapshot.root)[:1]}
+    planned = {folder.name for folder in night_files.list_nights(snapshot.root)[:1]}
     names = planned | {one.name for one in snapshot.nights[-1:]}
     unjudged = [] if names else [*snapshot.unjudged]
     for name in names:
@@ -226,7 +236,7 @@ def _list_evidence(snapshot: nights.StoreSnapshot) -> Iterator[str]:
 def _read_records(directories: Iterable[Path]) -> Iterator[night.NightRecord]:
     for directory in directories:
         with suppress(StoreError, FileNotFoundError):
-            yield from [night.read(directory), *night.read_hunts(directory)]
+            yield from [night_files.read(directory), *night_files.read_hunts(directory)]
 
 
 def _is_bookkeeping(path: Path, *, has_lock: bool) -> bool:

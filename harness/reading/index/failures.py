@@ -24,19 +24,13 @@ from splitbrain.harness.records.system_files import is_system_file
 from splitbrain.harness.records.world_traits import get_built_in_traits
 from splitbrain.harness.store import FAILED, KEPT
 from splitbrain.harness.store.commands import format_short_command, shorten_path
-from splitbrain.harness.store.night import (
-    FAULT_SCRIPT,
-    OUT_OF_TIME,
-    STOPPED,
-    EntryRecord,
-    RunRecord,
-    TrialRecord,
-    read_plan,
-)
+from splitbrain.harness.store.night import OUT_OF_TIME, STOPPED, EntryRecord, RunRecord, read_plan
+from splitbrain.harness.store.night_files import FAULT_SCRIPT
 from splitbrain.harness.store.redaction import HIDDEN
 from splitbrain.harness.store.repeats import SEED, ControlResult, Repeats
 from splitbrain.harness.store.run_directory import CRASH_IMAGE
 from splitbrain.harness.store.signatures import choose_title
+from splitbrain.harness.store.trial_records import TrialRecord
 from splitbrain.harness.support.terminal import pluralize
 
 _EXPECTED_FAILURES = 3

@@ -48,17 +48,9 @@ from splitbrain.harness.records.failure_kinds import format_title
 from splitbrain.harness.records.standings import Standing
 from splitbrain.harness.store import FAILED, KEPT, Outcome
 from splitbrain.harness.store.kept_tally import KeptTally, tally_kept_failures
-from splitbrain.harness.store.night import (
-    AVAILABLE,
-    EntryRecord,
-    ImageStatistics,
-    NightRecord,
-    PlaceCoverage,
-    RunRecord,
-    TrialRecord,
-    read_plan,
-)
+from splitbrain.harness.store.night import EntryRecord, NightRecord, PlaceCoverage, RunRecord, read_plan
 from splitbrain.harness.store.signatures import choose_title
+from splitbrain.harness.store.trial_records import AVAILABLE, ImageStatistics, TrialRecord
 from splitbrain.harness.support.terminal import pluralize
 
 _LATE_CHECKS = "Checks whose work was late, not lost (set `within`)"

@@ -31,10 +31,17 @@ from splitbrain.harness.reading.index import digests
 from splitbrain.harness.reading.index.digests import RunSummary, RunSummaryFile
 from splitbrain.harness.records.standings import Standing
 from splitbrain.harness.records.world_traits import get_built_in_traits
-from splitbrain.harness.store import NewerFormat, StoreError, TestRecord, file_locks, ownership, paths
-from splitbrain.harness.store import night as record
-from splitbrain.harness.store.night import FOLDER as FOLDER
+from splitbrain.harness.store import (
+    NewerFormat,
+    StoreError,
+    TestRecord,
+    file_locks,
+    night_files,
+    ownership,
+    paths,
+)
 from splitbrain.harness.store.night import NightRecord
+from splitbrain.harness.store.night_files import FOLDER as FOLDER
 from splitbrain.harness.store.redaction import hide_in_record
 from splitbrain.harness.store.secret_index import load_secrets
 
@@ -131,7 +138,7 @@ def read_store(root: Path, kept: RunSummaryFile | None = None) -> StoreSnapshot:
         if one.night not in nights:
             nights[one.night] = NightRuns(one.night)
         nights[one.night].runs.append(one)
-    for folder in record.list_nights(root):  # a planned night is shown even if it has no run
+    for folder in night_files.list_nights(root):  # a planned night is shown even if it has no run
         nights.setdefault(folder.name, NightRuns(folder.name))
     ordered = [nights[name] for name in sorted(nights)]
     return StoreSnapshot(
@@ -234,7 +241,9 @@ def _revise_standings(
 
     Return those of the `known` runs that have changed.
     """
-    recent = {folder.name for folder in record.list_nights(root)[:_RECORDS_READ]} | {run.night for run in new}
+    recent = {folder.name for folder in night_files.list_nights(root)[:_RECORDS_READ]} | {
+        run.night for run in new
+    }
     runs = {run.run: run for run in (*known.values(), *new) if run.symptoms and run.night in recent}
     records = (
         stored for name in {run.night for run in runs.values()} for stored in _read_records(root, name)
@@ -262,7 +271,7 @@ def _list_decisions(standings: Sequence[Standing]) -> list[tuple[str, ...]]:
 def _read_records(root: Path, night: str) -> list[NightRecord]:
     """Return the records of a night and its hunts, or [] if it has none. Raises NewerFormat."""
     try:
-        return [record.read(root / FOLDER / night), *record.read_hunts(root / FOLDER / night)]
+        return [night_files.read(root / FOLDER / night), *night_files.read_hunts(root / FOLDER / night)]
     except NewerFormat:
         raise
     except (StoreError, FileNotFoundError):
@@ -299,7 +308,7 @@ class _NightFinder:
 
     def __init__(self, root: Path, known: Collection[RunSummary]) -> None:
         self._root, self._known = root, known
-        self._planned = [folder.name for folder in record.list_nights(root)]  # the newest first
+        self._planned = [folder.name for folder in night_files.list_nights(root)]  # the newest first
         self._names = sorted({*self._planned, *(one.night for one in known)})
         self._read_records = cache(partial(_read_records, root))
         self._list_runs = cache(
@@ -329,7 +338,7 @@ class _NightFinder:
         if ended < start + _SECOND and began < start:
             return False
         spent = max((one.spent_seconds for one in self._read_records(planned)), default=0.0)
-        return (began + _SECOND - start).total_seconds() <= spent or record.is_running(
+        return (began + _SECOND - start).total_seconds() <= spent or night_files.is_running(
             self._root / FOLDER / planned
         )
 
@@ -378,7 +387,7 @@ def read_night_record(root: Path, night: NightRuns) -> NightRecord | None:
     Return None if the file is damaged, or if it is missing because the night's runs had no plan.
     """
     try:
-        return record.read(root / FOLDER / night.name).hide_secrets()
+        return night_files.read(root / FOLDER / night.name).hide_secrets()
     except NewerFormat:
         raise
     except (FileNotFoundError, StoreError):

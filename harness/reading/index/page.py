@@ -18,7 +18,7 @@ from splitbrain.harness.reading.index.nights import PAGE, NightRuns
 from splitbrain.harness.reading.index.view import RECENT_DAYS, NightView
 from splitbrain.harness.reading.report import pages
 from splitbrain.harness.reading.report.formatting import Tone
-from splitbrain.harness.store import night as record
+from splitbrain.harness.store import night_files
 from splitbrain.harness.support.terminal import pluralize
 
 REPORT = "report.html"
@@ -108,7 +108,7 @@ def _build_night_row(view: NightView, age: int, night: NightRuns) -> NightRow:
     if not age:
         tone = words.TONES[view.judgement.outcome]
     elif tone != "bad":  # judging every night again would be slow
-        tone = junit.read_tone(snapshot.root / record.FOLDER / night.name) or tone
+        tone = junit.read_tone(snapshot.root / night_files.FOLDER / night.name) or tone
     title, notes = words.format_date_and_time(night.name), []
     if age < _LATE:
         kind = _name_kind(view, night)
@@ -117,13 +117,13 @@ def _build_night_row(view: NightView, age: int, night: NightRuns) -> NightRow:
             notes.append(words.format_outcome_counts(night.runs))
         if simulated := sum(bool(run.fallback) for run in night.runs):
             notes.append(f"{pluralize(simulated, 'run')} fell back to the simulator.")
-    href = f"{record.FOLDER}/{night.name}/{PAGE}" if night.name in snapshot.pages else None
+    href = f"{night_files.FOLDER}/{night.name}/{PAGE}" if night.name in snapshot.pages else None
     return NightRow(title, tone, href, [run.run for run in night.runs if run.run in snapshot.there], notes)
 
 
 def _name_kind(view: NightView, night: NightRuns) -> str:
-    folder = view.store.root / record.FOLDER / night.name
-    return "Hunt" if record.is_hunt(folder) else "Night" if any(folder.glob("night*.json")) else "Runs"
+    folder = view.store.root / night_files.FOLDER / night.name
+    return "Hunt" if night_files.is_hunt(folder) else "Night" if any(folder.glob("night*.json")) else "Runs"
 
 
 @dataclass(frozen=True, slots=True)

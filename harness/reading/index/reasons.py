@@ -7,7 +7,8 @@ from collections.abc import Mapping
 from splitbrain.harness.reading.judge.nights import NightJudgement
 from splitbrain.harness.reading.judge.reasons import Code, Reason
 from splitbrain.harness.reading.report.formatting import OUTCOME_NAMES
-from splitbrain.harness.store.night import AVAILABLE, OUT_OF_TIME
+from splitbrain.harness.store.night import OUT_OF_TIME
+from splitbrain.harness.store.trial_records import AVAILABLE
 
 NOT_ENDED = "It had not ended when this was written. If it no longer runs, it was killed."
 AVAILABILITY_ADVICE = "`splitbrain test --nemesis=kill,pause` tests [available], or says why it cannot."

@@ -13,7 +13,7 @@ from splitbrain.harness.reading.index.failures import FailureGroup
 from splitbrain.harness.reading.report.trust_advice import advise_on_trust
 from splitbrain.harness.store import StoreError, read_test_record
 from splitbrain.harness.store.commands import format_published_command, shorten_path
-from splitbrain.harness.store.night import SMALL, TEST
+from splitbrain.harness.store.night_files import SMALL, TEST
 
 
 class SuggestedCommand(NamedTuple):

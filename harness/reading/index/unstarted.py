@@ -15,7 +15,7 @@ from contextlib import suppress
 from datetime import datetime
 from pathlib import Path
 
-from splitbrain.harness.store import night, ownership
+from splitbrain.harness.store import night_files, ownership
 from splitbrain.harness.support.terminal import make_lines_printable
 
 HEADLINE = "The night did not start"
@@ -31,7 +31,7 @@ def write_notice(root: Path, reason: str = "") -> None:
     if not any(map(ownership.is_own_file, files)) and not ownership.has_results(root):
         return
     with suppress(OSError):
-        if any(map(night.is_running, ownership.list_nights(root)[-1:])):
+        if any(map(night_files.is_running, ownership.list_nights(root)[-1:])):
             return
     for file in files:
         with suppress(OSError):

@@ -12,7 +12,7 @@ from splitbrain.harness import store
 from splitbrain.harness.reading.index import digests, nights, unstarted
 from splitbrain.harness.store import StoreError, marking, ownership, paths
 from splitbrain.harness.store.errors import format_error_without_store_hint
-from splitbrain.harness.store.night import write_public_records
+from splitbrain.harness.store.night_files import write_public_records
 
 if TYPE_CHECKING:
     from splitbrain.harness.reading.index.nights import StoreSnapshot

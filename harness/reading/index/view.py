@@ -25,7 +25,7 @@ from splitbrain.harness.reading.index.listing import (
 from splitbrain.harness.reading.index.nights import NightRuns, StoreSnapshot, UncheckedRun
 from splitbrain.harness.reading.index.remarks import Remark, list_remarks
 from splitbrain.harness.reading.judge.nights import NightJudgement, judge_night, list_uncounted_runs
-from splitbrain.harness.store import night as record
+from splitbrain.harness.store import night_files
 from splitbrain.harness.store.fallback import format_fallback_notices
 from splitbrain.harness.store.kept_tally import KeptTally, tally_kept_failures
 from splitbrain.harness.store.night import NightRecord, RunRecord
@@ -102,9 +102,9 @@ class NightView:
 
         No two hunts have the same trials, so any pass of the workload in a later hunt counts for a trial.
         """
-        last, directory = bug.last, self.store.root / record.FOLDER
+        last, directory = bug.last, self.store.root / night_files.FOLDER
         return bool(bug.quiet) or any(
-            record.list_hunts(directory / night.name) or record.is_hunt(directory / night.name)
+            night_files.list_hunts(directory / night.name) or night_files.is_hunt(directory / night.name)
             for night in self.nights
             if last.causes and night.name > last.night
             if any(
@@ -159,13 +159,15 @@ def build_night_view(snapshot: StoreSnapshot, name: str | None = None) -> NightV
     is_hunt = planned is not None and planned.hunt is not None
     # Each trial has options of its own, so grids and figures have nothing to compare it with.
     late = [] if is_hunt else shown[-max(figures.SHOWN, grid.LOOKED_BACK) :]
-    directory = snapshot.root / record.FOLDER
+    directory = snapshot.root / night_files.FOLDER
     comparable = [
         _exclude_hunt_trials(one, directory / one.name)
         for one in late
-        if not record.is_hunt(directory / one.name)
+        if not night_files.is_hunt(directory / one.name)
     ]
-    planned_hunts = [one.hide_secrets() for one in record.read_hunts(directory / begins)] if shown else []
+    planned_hunts = (
+        [one.hide_secrets() for one in night_files.read_hunts(directory / begins)] if shown else []
+    )
     hunts = [planned] if planned is not None and is_hunt else planned_hunts
     trials = frozenset[str]().union(*(one.list_runs() for one in hunts))
     runs = shown[-1].runs if shown else ()
@@ -182,7 +184,7 @@ def build_night_view(snapshot: StoreSnapshot, name: str | None = None) -> NightV
         (tally.kept.system, key) for tally in kept for key in tally.kept.keys if tally.kept.status == "open"
     }
     histories = [bug for bug in bugs if (bug.system, bug.symptom) not in shared]
-    is_running = planned is not None and record.is_running(directory / begins)
+    is_running = planned is not None and night_files.is_running(directory / begins)
     remarked = runs if planned is not None and not is_running else runs[-_RECENT_RUNS:]
     return NightView(
         store=snapshot,
@@ -229,5 +231,5 @@ def _list_vain_cross_checks(runs: Sequence[RunSummary]) -> set[str]:
 
 
 def _exclude_hunt_trials(night: NightRuns, directory: Path) -> NightRuns:
-    trials = frozenset[str]().union(*(hunt.list_runs() for hunt in record.read_hunts(directory)))
+    trials = frozenset[str]().union(*(hunt.list_runs() for hunt in night_files.read_hunts(directory)))
     return NightRuns(night.name, [run for run in night.runs if run.run not in trials]) if trials else night

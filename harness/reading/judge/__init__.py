@@ -13,7 +13,7 @@ Laws
 
 The path of a verdict
 ---------------------
-1. `harness.assembly` gathers the system's declarations into `Terms`, and `exemptions.py` wraps each checker
+1. `harness.terms` gathers the system's declarations into `Terms`, and `exemptions.py` wraps each checker
    with them.
 2. If the checker finds a violation, `windows.py` lists what each fault may have caused. `weakening.py` takes
    the permitted losses out of the history, and the checker runs again. `applications.py` does so for an

@@ -30,14 +30,8 @@ from splitbrain.harness.records.run import UNCONFIRMED
 from splitbrain.harness.records.system_files import is_system_file
 from splitbrain.harness.store import FAILED, KEPT, Outcome
 from splitbrain.harness.store.checklist import Cell
-from splitbrain.harness.store.night import (
-    AVAILABLE,
-    OUT_OF_TIME,
-    STOPPED,
-    EntryRecord,
-    NightRecord,
-    RunRecord,
-)
+from splitbrain.harness.store.night import OUT_OF_TIME, STOPPED, EntryRecord, NightRecord, RunRecord
+from splitbrain.harness.store.trial_records import AVAILABLE
 
 REPEATS_MIN = 2
 _MIXED_REPEATS_MIN = 4

@@ -8,13 +8,20 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness.records.spec import BaseSpec
-from splitbrain.harness.store import StoreError, TestRecord, night, paths, read_results, redaction
+from splitbrain.harness.store import (
+    StoreError,
+    TestRecord,
+    night_files,
+    paths,
+    read_results,
+    redaction,
+)
 from splitbrain.harness.store.commands import has_run_options
 from splitbrain.harness.store.public_files import PublicFiles
 from splitbrain.harness.store.redaction import HIDDEN
 from splitbrain.harness.support.secrecy import Secrets
 
-SCENARIOS = (night.FAULT_SCRIPT, "scenario.json", night.SMALL)
+SCENARIOS = (night_files.FAULT_SCRIPT, "scenario.json", night_files.SMALL)
 
 _UNREADABLE = (OSError, StoreError, msgspec.MsgspecError, ValueError, RecursionError)
 _RECORDED_DATA = ("operations", "faults", "startup", "script", "lookups")

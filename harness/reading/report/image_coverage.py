@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 
-from splitbrain.harness.store.night import ImageStatistics
+from splitbrain.harness.store.trial_records import ImageStatistics
 from splitbrain.harness.support.terminal import pluralize
 
 

@@ -21,8 +21,8 @@ from splitbrain.harness.reading.report.image_coverage import describe_image_cove
 from splitbrain.harness.records.node_files import JOURNAL
 from splitbrain.harness.records.options import Roles
 from splitbrain.harness.store import ProblemRecord, places
-from splitbrain.harness.store.night import ImageStatistics
 from splitbrain.harness.store.signatures import list_keys
+from splitbrain.harness.store.trial_records import ImageStatistics
 from splitbrain.harness.worlds.disk import journal
 from splitbrain.harness.worlds.disk.journal import Kind
 from tests.harness.crash_images.builders import (

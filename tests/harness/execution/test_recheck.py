@@ -10,7 +10,8 @@ import msgspec
 import pytest
 
 from splitbrain import workloads
-from splitbrain.harness import assembly, cli, options, registry, store
+from splitbrain.harness import assembly, checker_assembly, cli, options, registry, run_metadata, store
+from splitbrain.harness.execution import stored_test
 from splitbrain.harness.execution.recheck import load_stored_test
 from splitbrain.harness.history import History
 from splitbrain.harness.options import resolve
@@ -77,7 +78,7 @@ def assert_same_verdict(directory, capsys):
     test = load_stored_test(directory)
     history = History.read(directory / "history.jsonl")
     again = check_history_and_decide_outcome(
-        history, assembly.build_checkers(test), stored.problems, test.nemesis.safety_only
+        history, checker_assembly.build_checkers(test), stored.problems, test.nemesis.safety_only
     )
     assert [(one.checker, one.valid, one.summary) for one in again.verdicts] == [
         (one.checker, one.valid, one.summary) for one in stored.verdicts
@@ -161,13 +162,13 @@ def test_the_record_holds_all_that_the_checkers_of_any_system_and_workload_are_g
             if live.promise is None:
                 continue
             written = msgspec.json.encode(
-                assembly.add_metadata_to_record(record, live, registry.create_world("sim"))
+                run_metadata.add_metadata_to_record(record, live, registry.create_world("sim"))
             )
-            stored = assembly.build_test_for_recheck(
+            stored = stored_test.build_test_for_recheck(
                 msgspec.json.decode(written, type=store.TestRecord), untrusted=True
             )
-            assert configuration(assembly.build_checkers(stored)) == configuration(
-                assembly.build_checkers(live)
+            assert configuration(checker_assembly.build_checkers(stored)) == configuration(
+                checker_assembly.build_checkers(live)
             )
             compared += 1
     assert compared >= 5

@@ -8,7 +8,7 @@ from splitbrain import ROOT
 from splitbrain.harness import store
 from splitbrain.harness.campaigns.night import plan
 from splitbrain.harness.cli import main
-from splitbrain.harness.store import night
+from splitbrain.harness.store import night_files
 from tests.support import sessions
 
 PLAN = '[[faults]]\nkind = "partition"\ntarget = "leader"\nstart = 1\nduration = 2\n'
@@ -40,7 +40,7 @@ def test_a_plan_runs(command, capsys):
     if command == "sweep":
         assert "partition" in capsys.readouterr().out
     else:
-        (record,) = map(night.read, night.list_nights(Path("store")))
+        (record,) = map(night_files.read, night_files.list_nights(Path("store")))
         assert [(entry.nemesis, entry.state) for entry in record.entries] == [(TEXT, "done")]
         assert record.hunt is None or f"--nemesis={TEXT}" in record.hunt.options
 

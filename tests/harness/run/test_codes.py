@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from splitbrain.checkers.total_availability import TotalAvailability
-from splitbrain.harness import assembly, options, store
+from splitbrain.harness import assembly, checker_assembly, options, store
 from splitbrain.harness.errors import Disconnected, ErrorCode, Indeterminate, Refused
 from splitbrain.harness.execution import Destination, TestSupervisor, run_in_store
 from splitbrain.harness.history import UNSUPPORTED, History, Op
@@ -135,7 +135,7 @@ def test_rewording_changes_no_outcome_or_signature(problem, run):
     def judge(ops, problems):
         history = History(ops)
         results = check_history_and_decide_outcome(
-            history, assembly.build_in_process_checkers(test), problems
+            history, checker_assembly.build_in_process_checkers(test), problems
         )
         return (
             results.outcome,

@@ -7,10 +7,11 @@ import pytest
 from msgspec.structs import replace
 
 from splitbrain.checkers.streams import PublisherRecoveryChecker
-from splitbrain.harness.assembly import build_in_process_checkers, build_test
+from splitbrain.harness.assembly import build_test
 from splitbrain.harness.campaigns.night import plan
 from splitbrain.harness.campaigns.night.context import TrialContext
 from splitbrain.harness.campaigns.night.work import EntryJob, EntryRunner
+from splitbrain.harness.checker_assembly import build_in_process_checkers
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.options import parse_options
 from splitbrain.harness.options.resolve import build_test_record

@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from splitbrain.checkers.leases import Leases
-from splitbrain.harness import assembly
+from splitbrain.harness import assembly, checker_assembly
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.options import WrongOption, parse_options, resolve, validate
 from splitbrain.harness.records.spec import Spec
@@ -85,7 +85,7 @@ def test_a_recovery_that_is_not_promised_needs_no_confirmation() -> None:
 def test_a_write_that_may_only_be_late_is_not_called_lost(reads: str, outcome: str) -> None:
     options = parse_options(["--world=netns", "--speed=10", f"--reads={reads}"])
     test = assembly.build_test(resolve.build_test_record(options, "set", "none"))
-    checker = assembly._add_common_checkers(test, [Fixed(UNSAFE)])[0]
+    checker = checker_assembly._add_common_checkers(test, [Fixed(UNSAFE)])[0]
     assert (
         check_history_and_decide_outcome(History([]), [checker], list_speed_problems(10)).outcome == outcome
     )
@@ -123,7 +123,7 @@ def test_a_violation_that_lateness_cannot_explain_counts(words, kind):
     options = parse_options(["--world=netns", "--speed=10", *words])
     test = assembly.build_test(resolve.build_test_record(options, "set", "none"))
     verdict = Verdict(checker="set", valid="invalid", summary="", evidence=[Evidence(summary="", kind=kind)])
-    checker = assembly._add_common_checkers(test, [Fixed(verdict)])[0]
+    checker = checker_assembly._add_common_checkers(test, [Fixed(verdict)])[0]
     assert (
         check_history_and_decide_outcome(History([]), [checker], list_speed_problems(10)).outcome == "invalid"
     )

@@ -9,9 +9,10 @@ import pytest
 from msgspec.structs import replace
 
 from splitbrain import History
-from splitbrain.harness import assembly, registry, store
+from splitbrain.harness import assembly, registry, run_metadata, store
 from splitbrain.harness.campaigns.shrinking.script_extraction import find_first_anomaly_window
 from splitbrain.harness.cli import main
+from splitbrain.harness.execution import stored_test
 from splitbrain.harness.scenarios.scenario import Fault, Scenario, read, write
 from splitbrain.harness.simulation.sweep import SweepPlan
 from splitbrain.harness.store import signatures
@@ -78,11 +79,11 @@ def test_a_check_does_not_mention_a_stored_verdict_that_agrees(copy_run, capsys)
 
 def test_a_run_of_format_3_takes_the_need_for_messages_from_its_system(tmp_path):
     record = SweepPlan(workloads=("echo",), system="maelstrom", nemesis="none").build_test_record("echo", 1)
-    record = assembly.add_metadata_to_record(
+    record = run_metadata.add_metadata_to_record(
         record, assembly.build_test(record), registry.create_world("sim")
     )
     fields = msgspec.to_builtins(record) | {"format": 3}
     del fields["said"]["works_without_messages"]
     (tmp_path / "test.json").write_text(json.dumps(fields))
     record = store.read_test_record(tmp_path)
-    assert assembly.build_test_for_recheck(record, untrusted=True).system.works_without_messages
+    assert stored_test.build_test_for_recheck(record, untrusted=True).system.works_without_messages

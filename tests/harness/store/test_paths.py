@@ -14,7 +14,7 @@ from splitbrain.harness.cli import main
 from splitbrain.harness.reading import report
 from splitbrain.harness.reading.index import digests
 from splitbrain.harness.reading.report import embedded_run, run_files
-from splitbrain.harness.store import night
+from splitbrain.harness.store import night, night_files
 
 SAMPLE = Path(__file__).parents[1] / "execution" / "stored" / "replay-format-2"
 STAMP = "20260101T000000"
@@ -126,7 +126,7 @@ def test_a_line_of_the_index_with_a_path_for_a_name_is_damaged(fields, run):
 @pytest.mark.parametrize("name", ["lock", "output/0.txt"])
 def test_a_night_is_not_resumed_through_a_link(name, run, capsys):
     plan = night.PlanRecord(path=None, text="")
-    keeper = night.create_night(
+    keeper = night_files.create_night(
         Path("store"), night.NightRecord(started="", plan=plan, budget_seconds=0, versions={}, entries=[])
     )
     keeper.close()
@@ -143,10 +143,10 @@ def test_a_night_names_no_run_outside_its_store(run):
     )
     plan = night.PlanRecord(path=None, text="")
     record = night.NightRecord(started="", plan=plan, budget_seconds=0, versions={}, entries=[entry])
-    keeper = night.create_night(Path("store"), record)
+    keeper = night_files.create_night(Path("store"), record)
     keeper.close()
     with pytest.raises(store.StoreError, match="not the name of a run"):
-        night.read(keeper.folder)
+        night_files.read(keeper.folder)
 
 
 def test_clean_deletes_nothing_behind_a_link(run):

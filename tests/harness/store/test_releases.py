@@ -20,7 +20,7 @@ from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.store import (
     EXIT_CODES,
     calls,
-    night,
+    night_files,
     places,
     protocol_trace,
     repeats,
@@ -117,7 +117,7 @@ def test_a_night_is_resumed_without_trust(monkeypatch):
     record = json.loads((RELEASES / "d0c180e" / "night.json").read_text())
     (directory / "night.json").write_text(json.dumps(record | {"budget_seconds": 0}))  # so that nothing runs
     assert main(["night", "--resume"]) == 2
-    [entry] = night.read(directory).entries
+    [entry] = night_files.read(directory).entries
     assert (entry.options, entry.state) == (record["entries"][0]["options"], "skipped")
 
 
@@ -139,12 +139,15 @@ def assert_contains(found, stored):
         ("1ef762c/script.json", scenario.read),
         ("1ef762c/scenario.json", scenario.read),
         ("1ef762c/places.json", places.read_table),
-        ("1ef762c/hunt.json", lambda path: night.read(Path(shutil.copy(path, "night.json")).parent)),
+        ("1ef762c/hunt.json", lambda path: night_files.read(Path(shutil.copy(path, "night.json")).parent)),
         ("1ef762c/runs/application/calls.json", lambda path: calls.read(path.parent)),
         ("3d3b6103/scenarios/notes-script.json", scenario.read),
         ("3d3b6103/scenarios/overlap.json", scenario.read),
         ("3d3b6103/stores/programs/places/notes-toml-crash-images-1-49a890fb.json", places.read_table),
-        ("3d3b6103/stores/hunt/nights/20261231T233252/night.json", lambda path: night.read(path.parent)),
+        (
+            "3d3b6103/stores/hunt/nights/20261231T233252/night.json",
+            lambda path: night_files.read(path.parent),
+        ),
         (f"{TRIAL}/repeats.json", lambda path: repeats.read(path.parent)),
         (f"{TRIAL}/setup.json", lambda path: run_directory.read(path, SetupRecord)),
         (f"{TRIAL}/test.json", lambda path: run_directory.read_test_record(path.parent)),
@@ -156,31 +159,37 @@ def assert_contains(found, stored):
         ("ca1da9bf/scenarios/shelf-script.json", scenario.read),
         ("ca1da9bf/scenarios/own-faults.json", scenario.read),
         ("ca1da9bf/stores/programs/places/lossy-toml-crash-images-1-d337aeff.json", places.read_table),
-        ("ca1da9bf/stores/hunt/nights/20270102T115035/night.json", lambda path: night.read(path.parent)),
+        (
+            "ca1da9bf/stores/hunt/nights/20270102T115035/night.json",
+            lambda path: night_files.read(path.parent),
+        ),
         (f"{KEPT_TRIAL}/repeats.json", lambda path: repeats.read(path.parent)),
         (f"{KEPT_TRIAL}/setup.json", lambda path: run_directory.read(path, SetupRecord)),
         (f"{KEPT_TRIAL}/test.json", lambda path: run_directory.read_test_record(path.parent)),
         (f"{KEPT_TRIAL}/verdicts.json", lambda path: run_directory.read_results(path.parent)),
         ("cd88f789/scenarios/errors-script.json", scenario.read),
         ("cd88f789/scenarios/unavailable.json", scenario.read),
-        ("cd88f789/stores/hunt/nights/20270104T143628/night.json", lambda path: night.read(path.parent)),
+        (
+            "cd88f789/stores/hunt/nights/20270104T143628/night.json",
+            lambda path: night_files.read(path.parent),
+        ),
         (f"{CELL}/calls.json", lambda path: calls.read(path.parent)),
         (f"{CELL}/test.json", lambda path: run_directory.read_test_record(path.parent)),
         (f"{CELL}/verdicts.json", lambda path: run_directory.read_results(path.parent)),
         ("format-4/calls.json", lambda path: calls.read(path.parent)),
-        ("format-4/night.json", lambda path: night.read(path.parent)),
+        ("format-4/night.json", lambda path: night_files.read(path.parent)),
         ("format-5/verdicts.json", lambda path: run_directory.read_results(path.parent)),
         ("format-5/repeats.json", lambda path: repeats.read(path.parent)),
-        ("format-5/night.json", lambda path: night.read(path.parent)),
+        ("format-5/night.json", lambda path: night_files.read(path.parent)),
         ("format-5/test.json", lambda path: run_directory.read_test_record(path.parent)),
         ("format-5/runs.jsonl", lambda path: next(iter(digests.read(path.parent).values()))),
         ("format-8/own-adapter/test.json", lambda path: run_directory.read_test_record(path.parent)),
         ("format-7/lease/test.json", lambda path: run_directory.read_test_record(path.parent)),
         ("format-7/planned-exits/verdicts.json", lambda path: run_directory.read_results(path.parent)),
         ("format-7/hint/verdicts.json", lambda path: run_directory.read_results(path.parent)),
-        ("format-7/hunt/night.json", lambda path: night.read(path.parent)),
+        ("format-7/hunt/night.json", lambda path: night_files.read(path.parent)),
         ("format-7/samples.json", lambda path: samples.read(path.parent)),
-        ("format-6/night.json", lambda path: night.read(path.parent)),
+        ("format-6/night.json", lambda path: night_files.read(path.parent)),
         ("format-6/runs/wan-gossip/test.json", lambda path: run_directory.read_test_record(path.parent)),
     ],
 )

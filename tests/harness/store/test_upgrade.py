@@ -20,7 +20,7 @@ from splitbrain.harness.reading.kept import entries
 from splitbrain.harness.reading.report import embedded_run, run_files
 from splitbrain.harness.records import formats
 from splitbrain.harness.scenarios import scenario
-from splitbrain.harness.store import night, places
+from splitbrain.harness.store import night_files, places
 from splitbrain.harness.store.upgrade import upgrade
 from splitbrain.harness.store.upgrade.bug_names import NEW_BUG_NAMES
 from splitbrain.harness.store.upgrade.runs import add_error_codes
@@ -66,7 +66,7 @@ def test_every_sample_of_a_release_opens_and_each_run_gets_its_report(release, t
         assert not [one for one in loaded.warnings if "cannot" in one]
         assert loaded.test.name in report.write(run).read_text()
     for file in root.rglob("night.json"):
-        assert len(night.read(file.parent).entries) == len(json.loads(file.read_text())["entries"])
+        assert len(night_files.read(file.parent).entries) == len(json.loads(file.read_text())["entries"])
     for file in root.rglob("runs.jsonl"):
         assert {*digests.read(file.parent)} == {
             json.loads(one)["run"] for one in file.read_text().splitlines()
@@ -164,7 +164,7 @@ def test_the_old_name_of_a_bug_of_proconsul_is_translated_when_it_is_read(system
     old = json.loads((file := next(HUNT.glob("nights/*/night.json"))).read_text())
     entry = old["entries"][0] | {"system": system, "options": options[1:]}
     store_with(file, entries=[entry], hunt=old["hunt"] | {"options": options})
-    test, hunt = store.read_test_record(tmp_path), night.read(tmp_path)
+    test, hunt = store.read_test_record(tmp_path), night_files.read(tmp_path)
     assert test.bug == scenario.read(tmp_path / "scenario.json").bug == expected
     assert test.command[-1] == hunt.entries[0].options[-1] == hunt.hunt.options[-1] == f"--bug={expected}"
 

@@ -9,8 +9,9 @@ from typing import Any
 import msgspec
 import pytest
 
-from splitbrain.harness import assembly, registry, store
+from splitbrain.harness import assembly, checker_assembly, registry, run_metadata, store
 from splitbrain.harness import options as run_options
+from splitbrain.harness.execution import stored_test
 from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.options import resolve
@@ -159,12 +160,12 @@ def duplicate_after(kind: str) -> History:
 @pytest.mark.parametrize(("kind", "valid"), [("kill", "allowed"), ("pause", "invalid")])
 def test_a_stored_run_is_judged_by_its_exemptions(told: bool, kind: str, valid: str) -> None:
     record = record_of("--system=postgres --nodes=1 --setting=synchronous_commit=off", "ids")
-    record = assembly.add_metadata_to_record(
+    record = run_metadata.add_metadata_to_record(
         record, assembly.build_test(record), SimpleNamespace(capabilities=frozenset())
     )
     stored = msgspec.json.decode(msgspec.json.encode(record), type=type(record))
     assert "Earlier writes may be lost in a crash of n1" in stored.promise
-    checker = assembly.build_checkers(assembly.build_test(stored, from_record=told))[0]
+    checker = checker_assembly.build_checkers(assembly.build_test(stored, from_record=told))[0]
     assert checker.check(duplicate_after(kind)).valid == valid
 
 
@@ -198,7 +199,7 @@ def test_an_exemption_of_an_unknown_fault_is_refused() -> None:
 def store_record(words, workload):
     record = record_of(words, workload)
     world = SimpleNamespace(capabilities=frozenset())
-    record = assembly.add_metadata_to_record(record, assembly.build_test(record), world)
+    record = run_metadata.add_metadata_to_record(record, assembly.build_test(record), world)
     return msgspec.json.decode(msgspec.json.encode(record), type=type(record))
 
 
@@ -207,7 +208,7 @@ def test_a_stored_run_is_judged_by_the_faults_that_its_adapter_survived(monkeypa
     with monkeypatch.context() as patch:
         patch.setattr(Postgres, "list_survived_faults", lambda *_: ["kill"], raising=False)
         stored = store_record("--system=postgres --nodes=1", "ids")
-    checker = assembly.build_checkers(assembly.build_test_for_recheck(stored))[0]
+    checker = checker_assembly.build_checkers(stored_test.build_test_for_recheck(stored))[0]
     assert checker.check(duplicate_after(kind)).valid == valid
 
 
@@ -221,5 +222,5 @@ def test_an_adapter_cannot_survive_an_unknown_kind(monkeypatch):
 def test_the_final_reads_of_an_earlier_release_are_not_compared(version, is_compared, tmp_path):
     stored = msgspec.structs.replace(store_record("--system=postgres --reads=stale", "set"), format=version)
     store.write_test_record(tmp_path, stored)
-    test = assembly.build_test_for_recheck(store.read_test_record(tmp_path))
+    test = stored_test.build_test_for_recheck(store.read_test_record(tmp_path))
     assert (test.workload.checkers(test)[0].deadline is not None) == is_compared

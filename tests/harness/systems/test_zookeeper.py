@@ -12,7 +12,7 @@ from unittest.mock import Mock, call
 import pytest
 
 from splitbrain.harness import registry, store
-from splitbrain.harness.assembly import build_in_process_checkers
+from splitbrain.harness.checker_assembly import build_in_process_checkers
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.reading.report.log_times import read_timestamp
 from splitbrain.harness.scenarios.scenario import Scenario

@@ -22,8 +22,7 @@ import pytest
 from splitbrain.harness.cli import main
 from splitbrain.harness.simulation.seeds import SeedResult
 from splitbrain.harness.simulation.sweep import SweepPlan, SweepTotals, sweep
-from splitbrain.harness.store import list_runs
-from splitbrain.harness.store import night as record
+from splitbrain.harness.store import list_runs, night_files
 from splitbrain.harness.workers import dask
 from splitbrain.harness.workers.pool import JobGroup, Stall
 from tests.harness.crash_images.builders import COMPACTION, open_shared_agenda, take_places
@@ -90,7 +89,7 @@ def test_a_worker_that_is_killed_costs_nothing_but_time(
 ) -> None:
     address, workers = cluster
     with begin(tmp_path, plan(tmp_path, NIGHT), f"--on={address}") as night:
-        wait_for(lambda: record.list_nights(tmp_path / "store"))
+        wait_for(lambda: night_files.list_nights(tmp_path / "store"))
         wait_for(lambda: any(entry.state == "done" for entry in last(tmp_path).entries))
         workers[0].send_signal(signal.SIGKILL)
         out, err = night.communicate(timeout=6000)

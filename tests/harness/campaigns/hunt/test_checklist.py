@@ -7,9 +7,10 @@ import pytest
 from splitbrain.harness.campaigns.hunt.nightly import create_hunt_records
 from splitbrain.harness.campaigns.night import plan
 from splitbrain.harness.reading.index.checklist import build_checklist_table
-from splitbrain.harness.store import night
+from splitbrain.harness.store import night_files
 from splitbrain.harness.store.checklist import Cell
-from splitbrain.harness.store.night import MeasuredLoad, read_plan
+from splitbrain.harness.store.night import read_plan
+from splitbrain.harness.store.trial_records import MeasuredLoad
 from splitbrain.harness.worlds.netns import cluster as netns
 from tests.support.hunt_records import build_hunt, build_trial
 from tests.support.virtual_hunt import VirtualHunt, describe
@@ -152,7 +153,7 @@ def test_short_hunts_repeat_the_kills_and_take_turns_on_the_rest():
         cells = hunt.start_all()
         for entry in cells.values():
             hunt.end(entry)
-        night.create_night(Path("store"), hunt.record).close()
+        night_files.create_night(Path("store"), hunt.record).close()
         assert [*cells][:2] == [("db", "crash"), ("worker", "crash")]
         others += [*cells][2:]
     assert len({*others}) == 9

@@ -20,7 +20,9 @@ from splitbrain.harness.reading.index.hunt import _group_names_by_reason, summar
 from splitbrain.harness.records import formats
 from splitbrain.harness.records.failure_kinds import LACKS_EVIDENCE, NOT_SET_UP, format_title
 from splitbrain.harness.store import night as record
-from splitbrain.harness.store.night import RunRecord, TrialRecord
+from splitbrain.harness.store import night_files
+from splitbrain.harness.store.night import RunRecord
+from splitbrain.harness.store.trial_records import TrialRecord
 from splitbrain.harness.store.upgrade.failure_names import translate_name
 from splitbrain.harness.verdict import Verdict
 from splitbrain.harness.worlds.errors import SLOW_START
@@ -212,7 +214,7 @@ def test_a_budget_that_is_too_short_is_told_one_that_suffices(script, capsys):
 
 def test_a_resumed_hunt_keeps_its_trials_and_draws_the_same_ones(script, tmp_path, capsys):
     assert main([*HUNT, "--trials=4", "--store=whole"]) == 0
-    whole = record.read(record.list_nights(Path("whole"))[0])
+    whole = night_files.read(night_files.list_nights(Path("whole"))[0])
     script += [VALID, VALID, "Ctrl-C"]
     assert main([*HUNT, "--trials=4"]) == 130
     assert capsys.readouterr().err.endswith("continue it with splitbrain hunt --resume\n")
@@ -253,7 +255,7 @@ def test_a_trial_that_the_budget_left_no_time_for_is_not_counted(script, tmp_pat
 
 def mark_killed(directory):
     """Change a hunt's record to what `kill -9` leaves between the first verdict and the end of its trial."""
-    with closing(record.NightRecordWriter(directory)) as writer:
+    with closing(night_files.NightRecordWriter(directory)) as writer:
         writer.record.finished, writer.record.entries[0].state = None, "running"
         writer.save()
 
@@ -261,7 +263,7 @@ def mark_killed(directory):
 def test_a_trial_with_a_verdict_is_not_repeated_after_a_kill(script, tmp_path):
     """The result counts a trial's first run, so it would leave out a failure of the repetition."""
     assert main([*HUNT, "--trials=1"]) == 0
-    mark_killed(record.list_nights(Path("store"))[0])
+    mark_killed(night_files.list_nights(Path("store"))[0])
     script += [LOST]
     assert main(["hunt", "--resume"]) == 0
     assert [(one.state, one.outcomes) for one in last(tmp_path).entries] == [("done", ["valid"])]
@@ -362,8 +364,8 @@ def test_a_night_runs_the_hunts_of_its_plan_and_resumes_them(script, tmp_path, c
     assert main(["night", "--resume"]) == 1
     printed = " ".join(capsys.readouterr().out.split())
     assert "--workload=set is over." in printed and "2 trials in" not in printed
-    [directory] = record.list_nights(Path("store"))
-    outcomes = [summarize(hunt).outcomes for hunt in record.read_hunts(directory)]
+    [directory] = night_files.list_nights(Path("store"))
+    outcomes = [summarize(hunt).outcomes for hunt in night_files.read_hunts(directory)]
     assert outcomes == [{"invalid": 1, "valid": 1}, {"valid": 2}]
     assert "--workload=set is over. 2 trials in" in Path("store/summary.md").read_text()
 
@@ -372,7 +374,7 @@ def test_a_failure_before_a_kill_fails_a_night_that_is_resumed_without_time(scri
     (tmp_path / "night.toml").write_text(PLAN.replace("trials = 2", "trials = 1"))
     script += [LOST, VALID, VALID, VALID, "Ctrl-C"]
     assert main(["night", "night.toml"]) == 130
-    mark_killed(record.list_hunts(record.list_nights(Path("store"))[0])[0])
+    mark_killed(night_files.list_hunts(night_files.list_nights(Path("store"))[0])[0])
     assert main(["night", "--resume", "--budget=1s"]) == 1
 
 
@@ -392,7 +394,9 @@ def test_a_resumed_night_does_not_forget_that_a_hunt_stopped_early(script, tmp_p
     assert main(["night", "night.toml"]) == 130
     script += [DEAD] * 4
     assert main(["night", "--resume"]) == 5
-    assert [len(one.entries) for one in record.read_hunts(record.list_nights(Path("store"))[0])] == [17, 20]
+    assert [
+        len(one.entries) for one in night_files.read_hunts(night_files.list_nights(Path("store"))[0])
+    ] == [17, 20]
 
 
 def test_a_night_does_not_resume_a_hunt_of_a_stored_command_without_trust(script, tmp_path, capsys):
@@ -488,7 +492,7 @@ def test_the_headline_names_what_was_not_tried(tmp_path, capfd):
 def test_the_page_shows_a_trial_without_evidence_as_untried(script, tmp_path):
     script += [("unknown", LACKS_EVIDENCE)]
     main([*HUNT, "--workload=set", "--nemesis=kill", "--trials=1"])
-    hunt, [directory] = last(tmp_path), record.list_nights(Path("store"))
+    hunt, [directory] = last(tmp_path), night_files.list_nights(Path("store"))
     hunt.entries[0].runs[0].folder = name = f"run/{directory.name}"
     store.write(directory / "night.json", hunt)
     run = shutil.copytree(SAMPLE.parents[3] / "execution" / "stored" / "replay-format-3", Path("store", name))

@@ -14,7 +14,8 @@ from splitbrain.harness.campaigns.hunt.space import build_trial_space
 from splitbrain.harness.campaigns.night.context import TrialContext
 from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.reading.index.hunt import format_summary, summarize
-from splitbrain.harness.store.night import EntryRecord, ImageStatistics, RunRecord, TrialRecord, read_plan
+from splitbrain.harness.store.night import EntryRecord, RunRecord, read_plan
+from splitbrain.harness.store.trial_records import ImageStatistics, TrialRecord
 from splitbrain.harness.worlds.capabilities import DISK_JOURNAL
 from tests.support.privileges import require_fuse
 

@@ -10,7 +10,8 @@ from splitbrain.harness.campaigns.hunt.images import ImageShare
 from splitbrain.harness.campaigns.hunt.places import PlaceSearch
 from splitbrain.harness.campaigns.hunt.session import create_hunt_record
 from splitbrain.harness.campaigns.hunt.space import build_trial_space
-from splitbrain.harness.store.night import ImageStatistics, RunRecord, TrialRecord, read_plan
+from splitbrain.harness.store.night import RunRecord, read_plan
+from splitbrain.harness.store.trial_records import ImageStatistics, TrialRecord
 from tests.support.hunt_trials import generate_trials
 from tests.support.privileges import require_fuse, require_syscall_faults
 from tests.support.virtual_hunt import VirtualHunt

@@ -8,7 +8,8 @@ from splitbrain.harness.campaigns.night.fault_removal import may_meet_need
 from splitbrain.harness.records.options import Roles
 from splitbrain.harness.records.standings import KeptRecord, Standing
 from splitbrain.harness.store.kept_tally import sum_open_seconds, sum_run_seconds
-from splitbrain.harness.store.night import RunRecord, TrialRecord, read_plan
+from splitbrain.harness.store.night import RunRecord, read_plan
+from splitbrain.harness.store.trial_records import TrialRecord
 from tests.support.hunt_trials import generate_trials
 
 

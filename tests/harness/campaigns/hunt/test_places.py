@@ -18,7 +18,8 @@ from splitbrain.harness.faults.plan_text import parse_plan
 from splitbrain.harness.scenarios.scenario import simulate_seed
 from splitbrain.harness.simulation.seeds import SweepPlan
 from splitbrain.harness.store import FAILED, places
-from splitbrain.harness.store.night import RunRecord, TrialRecord, read_plan
+from splitbrain.harness.store.night import RunRecord, read_plan
+from splitbrain.harness.store.trial_records import TrialRecord
 from splitbrain.harness.systems import Promise
 from splitbrain.harness.systems.proconsul import Proconsul
 from tests.support.hunt_trials import draw_aimed_trial, draw_trial

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from splitbrain.harness.campaigns.hunt.policy import POLICY, Room, Row, Tier, choose
-from splitbrain.harness.store import night
+from splitbrain.harness.store import night_files
 from splitbrain.harness.store.night import read_plan
 from tests.support.privileges import require_fuse
 from tests.support.virtual_hunt import VirtualHunt, describe
@@ -111,5 +111,5 @@ def test_short_hunts_of_one_store_get_beyond_their_failovers(tmp_path):
     for _ in range(12):
         hunt = hunt_etcd(tmp_path, budget=240)
         tried |= {entry.cell for entry in hunt.run(slots=3)}
-        night.create_night(tmp_path, hunt.record).close()
+        night_files.create_night(tmp_path, hunt.record).close()
     assert tried == {None, *(cell.cell for cell in hunt.table.cells if not cell.reason)}

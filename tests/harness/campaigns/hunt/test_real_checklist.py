@@ -9,7 +9,7 @@ import pytest
 from splitbrain.harness import store
 from splitbrain.harness.campaigns.hunt.planner import Planner
 from splitbrain.harness.cli import main
-from splitbrain.harness.store import night
+from splitbrain.harness.store import night, night_files
 from tests.support.commands import SPLITBRAIN, require_programs, run, run_test
 from tests.support.night_command import last
 
@@ -50,7 +50,7 @@ def test_a_resumed_hunt_has_the_reruns_that_it_had_deferred(tmp_path, monkeypatc
     with monkeypatch.context() as patch:
         patch.setattr(Planner, "_build_rerun_row", Mock(side_effect=KeyboardInterrupt))
         assert main(["hunt", *system, "--trials=2", "--jobs=1", "--budget=1h", "--seed=1"]) == 130
-    record, [directory] = last(tmp_path), night.list_nights(tmp_path / "store")
+    record, [directory] = last(tmp_path), night_files.list_nights(tmp_path / "store")
     assert [run.role for run in record.entries[0].runs] == ["trial", "control"]
     record.entries[0].options.append("--agent=my-store")
     store.write(directory / "night.json", record)

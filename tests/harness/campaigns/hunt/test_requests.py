@@ -12,7 +12,8 @@ from splitbrain.harness.campaigns.hunt.space import build_trial_space
 from splitbrain.harness.faults.requests import ACTIONS
 from splitbrain.harness.scenarios.fault_script import rename_nodes
 from splitbrain.harness.store.impact import Exercise
-from splitbrain.harness.store.night import RunRecord, TrialRecord, read_plan
+from splitbrain.harness.store.night import RunRecord, read_plan
+from splitbrain.harness.store.trial_records import TrialRecord
 from splitbrain.harness.systems.kafka import Kafka
 from tests.support import visit_counter
 from tests.support.hunt_trials import draw_trials

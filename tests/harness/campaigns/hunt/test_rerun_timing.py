@@ -9,8 +9,9 @@ import pytest
 from splitbrain.harness.campaigns.hunt.scheduler import HuntScheduler
 from splitbrain.harness.campaigns.night import runs, scheduler
 from splitbrain.harness.campaigns.night.work import EntryRunner
-from splitbrain.harness.store import night
-from splitbrain.harness.store.night import RunRecord, TrialRecord
+from splitbrain.harness.store import night_files
+from splitbrain.harness.store.night import RunRecord
+from splitbrain.harness.store.trial_records import TrialRecord
 from splitbrain.harness.workers.local import LocalPool
 from tests.support.virtual_hunt import VirtualHunt
 
@@ -91,7 +92,7 @@ def run_hunt(tmp_path, monkeypatch):
             monkeypatch.setattr(f"splitbrain.harness.campaigns.{module}.time", clock)
         monkeypatch.setattr(scheduler, "connection", pool)
         monkeypatch.setattr(runs.index, "update_or_print_error", lambda *_: None)
-        with closing(night.create_night(root, hunt.record)) as writer:
+        with closing(night_files.create_night(root, hunt.record)) as writer:
             hunt.record = writer.record
             hunt.resume()
             list(HuntScheduler(writer, root, pool, hunt.planner).run_entries())

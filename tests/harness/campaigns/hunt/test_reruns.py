@@ -25,7 +25,7 @@ from splitbrain.harness.reading.judge.judgement import amend_results
 from splitbrain.harness.records.run import FailureRecord
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.scenarios.fault_script import FaultScript, RecordedStep, ScriptStep
-from splitbrain.harness.store import night, repeats
+from splitbrain.harness.store import night, night_files, repeats
 from splitbrain.harness.systems.memory.adapter import MemoryKV
 from splitbrain.harness.verdict import FINDINGS, Verdict
 from tests.support.night_command import last
@@ -197,7 +197,7 @@ def test_errors_in_logs_and_untried_places_are_shown_everywhere(monkeypatch, cap
     record.hunt.places = night.PlaceCoverage(
         known={"log": 1}, missed_count=0, missed=[], untried_count=1, untried=["log:<i>"]
     )
-    store.write(night.list_nights(Path("store"))[0] / "night.json", record)
+    store.write(night_files.list_nights(Path("store"))[0] / "night.json", record)
     main(["index"])
     page, suite = Path("store/index.html").read_text(), ElementTree.parse("store/junit.xml").getroot()[0]
     assert "KeyError: 41" not in page + printed, "a pass only names an error"

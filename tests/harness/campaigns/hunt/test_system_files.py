@@ -9,7 +9,8 @@ from splitbrain.harness.campaigns.hunt.session import create_hunt_record
 from splitbrain.harness.campaigns.hunt.space import build_trial_space
 from splitbrain.harness.campaigns.night.plan import parse_entry_options
 from splitbrain.harness.faults.kinds import get_fault_kind
-from splitbrain.harness.store.night import MeasuredLoad, RunRecord, TrialRecord, read_plan
+from splitbrain.harness.store.night import RunRecord, read_plan
+from splitbrain.harness.store.trial_records import MeasuredLoad, TrialRecord
 from tests.support import visit_counter
 from tests.support.hunt_trials import draw_trials
 from tests.support.privileges import require_fuse

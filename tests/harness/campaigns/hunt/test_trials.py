@@ -18,7 +18,8 @@ from splitbrain.harness.campaigns.hunt.session import create_hunt_record
 from splitbrain.harness.campaigns.hunt.space import build_trial_space
 from splitbrain.harness.campaigns.night.plan import PlanError, build_entry, parse_entry_options
 from splitbrain.harness.options import parse_run_options, resolve, validate
-from splitbrain.harness.store.night import RunRecord, TrialRecord, read_plan
+from splitbrain.harness.store.night import RunRecord, read_plan
+from splitbrain.harness.store.trial_records import TrialRecord
 from splitbrain.harness.systems import Exemption, Promise, System
 from splitbrain.harness.systems.memory.adapter import Memory
 from splitbrain.harness.systems.proconsul.adapter import Proconsul

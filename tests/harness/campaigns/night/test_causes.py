@@ -8,8 +8,9 @@ from splitbrain.harness.history import COMPARE, NEMESIS, History, Op
 from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.reading.index.failures import build_failure_groups
 from splitbrain.harness.store import ProblemRecord, Results
-from splitbrain.harness.store.night import EntryRecord, RunRecord, TrialRecord
+from splitbrain.harness.store.night import EntryRecord, RunRecord
 from splitbrain.harness.store.signatures import DIVERGED, NOT_RECOVERED, choose_title, list_keys
+from splitbrain.harness.store.trial_records import TrialRecord
 from splitbrain.harness.verdict import Evidence, Verdict
 
 NODES = ["n1", "n2", "n3"]

@@ -18,7 +18,8 @@ from splitbrain.harness.options import parse_run_options, resolve
 from splitbrain.harness.records.options import Roles
 from splitbrain.harness.records.standings import KeptRecord, Standing
 from splitbrain.harness.store import ProblemRecord, Results
-from splitbrain.harness.store.night import EntryRecord, NightRecord, PlanRecord, RunRecord, TrialRecord
+from splitbrain.harness.store.night import EntryRecord, NightRecord, PlanRecord, RunRecord
+from splitbrain.harness.store.trial_records import TrialRecord
 from splitbrain.harness.verdict import Verdict
 from tests.support.forgetful_store import write_entry
 

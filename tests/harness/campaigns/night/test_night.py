@@ -26,7 +26,7 @@ from splitbrain.harness.execution import run_in_store
 from splitbrain.harness.reading import index
 from splitbrain.harness.scenarios.scenario import read, simulate, simulate_seed
 from splitbrain.harness.simulation import seeds
-from splitbrain.harness.store import file_locks
+from splitbrain.harness.store import file_locks, night_files
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store.night import EntryRecord
 from tests.support.night_command import ROOT, begin, last, plan
@@ -158,14 +158,14 @@ def test_a_failure_in_the_simulator_is_made_small_beside_its_report(
     assert (entry.state, entry.tried, entry.outcome, len(entry.runs)) == ("done", 1, "invalid", 1)
     assert entry.runs[0].folder is not None
     folder = tmp_path / "store" / entry.runs[0].folder
-    small, whole = read(folder / record.SMALL), read(folder / "scenario.json")
+    small, whole = read(folder / night_files.SMALL), read(folder / "scenario.json")
     assert len(small.operations) < len(whole.operations)
     assert small.failure == whole.failure == simulate(small).failure == "invalid: Equal States"
-    assert small.failure in (folder / record.SCRIPT).read_text()
+    assert small.failure in (folder / night_files.SCRIPT).read_text()
     with pytest.raises(AssertionError):
         next(
             test()
-            for name, test in runpy.run_path(str(folder / record.TEST)).items()
+            for name, test in runpy.run_path(str(folder / night_files.TEST)).items()
             if name.startswith("test_")
         )
 
@@ -181,7 +181,7 @@ def test_a_failure_in_the_simulator_is_made_small_beside_its_report(
 def test_a_night_that_was_interrupted_is_true_and_goes_on_when_asked(number: int, tmp_path: Path) -> None:
     slow = QUICK.replace("time-limit = 1", "time-limit = [1, 60]").replace("set", "set,register")
     with begin(tmp_path, plan(tmp_path, slow), "--jobs=2") as night:
-        wait_for(lambda: bool(record.list_nights(tmp_path / "store")))
+        wait_for(lambda: bool(night_files.list_nights(tmp_path / "store")))
 
         def under_way() -> list[EntryRecord]:
             return [one for one in last(tmp_path).entries if one.state == "running" and one.runs]

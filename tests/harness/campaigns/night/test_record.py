@@ -9,8 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.store import StoreError
-from splitbrain.harness.store import night as record
+from splitbrain.harness.store import StoreError, night_files
 from splitbrain.harness.store.night import EntryRecord, NightRecord, PlanRecord
 
 NIGHT = NightRecord(
@@ -32,32 +31,32 @@ from pathlib import Path
 from splitbrain.harness import store
 from splitbrain.harness.store import night as record
 folder = Path(sys.argv[1])
-keeper = record.NightRecordWriter(folder, store.read(folder / "night.json", record.NightRecord))
+keeper = night_files.NightRecordWriter(folder, store.read(folder / "night.json", record.NightRecord))
 print("begun", flush=True)
 sys.stdin.read()
 """
 
 
 def test_what_ran_when_a_night_was_killed_has_been_interrupted(tmp_path: Path) -> None:
-    keeper = record.create_night(tmp_path, NIGHT)
+    keeper = night_files.create_night(tmp_path, NIGHT)
     keeper.close()
-    (folder,) = record.list_nights(tmp_path)
+    (folder,) = night_files.list_nights(tmp_path)
     assert folder == keeper.folder
     argv = [sys.executable, "-c", GOES_ON, str(folder)]
     with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as night:
         assert night.stdout is not None and night.stdout.readline() == b"begun\n"
-        assert record.is_running(folder)
-        assert [entry.state for entry in record.read(folder).entries] == ["done", "running", "planned"]
+        assert night_files.is_running(folder)
+        assert [entry.state for entry in night_files.read(folder).entries] == ["done", "running", "planned"]
         with pytest.raises(StoreError, match="is running in another process"):
-            record.NightRecordWriter(folder, NIGHT)
+            night_files.NightRecordWriter(folder, NIGHT)
 
         night.send_signal(signal.SIGKILL)
-    assert not record.is_running(folder)
-    assert [entry.state for entry in record.read(folder).entries] == ["done", "interrupted", "planned"]
+    assert not night_files.is_running(folder)
+    assert [entry.state for entry in night_files.read(folder).entries] == ["done", "interrupted", "planned"]
 
 
 def test_a_record_that_cannot_be_written_leaves_the_one_before(tmp_path, monkeypatch):
-    keeper = record.create_night(tmp_path, NIGHT)
+    keeper = night_files.create_night(tmp_path, NIGHT)
     before = (keeper.folder / "night.json").read_bytes()
     (tmp_path / "full").mkdir()  # makes the write fail, as a full disk does
     monkeypatch.setattr(

@@ -14,7 +14,7 @@ from splitbrain.harness.campaigns.night import scheduler
 from splitbrain.harness.campaigns.night.scheduler import Scheduler
 from splitbrain.harness.campaigns.night.work import EntryJob
 from splitbrain.harness.reading.index import claims
-from splitbrain.harness.store import night as record
+from splitbrain.harness.store import night_files
 from splitbrain.harness.store.night import EntryRecord, NightRecord, PlanRecord, RunRecord
 from splitbrain.harness.workers.pool import Worker
 from splitbrain.harness.worlds import SetupError
@@ -87,7 +87,7 @@ def night(
         versions={},
         entries=[*entries],
     )
-    return list(Scheduler(record.create_night(root, planned), root, machines).run_entries())
+    return list(Scheduler(night_files.create_night(root, planned), root, machines).run_entries())
 
 
 def test_what_failed_on_real_processes_is_looked_for_in_the_simulator_next(tmp_path: Path) -> None:
@@ -156,8 +156,8 @@ def test_nothing_begins_on_a_disk_that_is_nearly_full(
     with pytest.raises(store.StoreError, match="too few for another run"):
         night(tmp_path, machines, entry("set"))
     assert not machines.begun
-    (folder,) = record.list_nights(tmp_path)
-    assert [one.state for one in record.read(folder).entries] == ["planned"]
+    (folder,) = night_files.list_nights(tmp_path)
+    assert [one.state for one in night_files.read(folder).entries] == ["planned"]
 
 
 def test_no_sweep_takes_a_worker_while_a_claim_waits(tmp_path: Path) -> None:

@@ -27,7 +27,7 @@ from splitbrain.harness.reading.judge.nights import judge_night
 from splitbrain.harness.scenarios.scenario import simulate_seed
 from splitbrain.harness.simulation import cores, seeds
 from splitbrain.harness.simulation.cores import CORES
-from splitbrain.harness.store import night
+from splitbrain.harness.store import night, night_files
 from splitbrain.harness.store.night import NightRecord, PlanRecord, RunRecord
 from splitbrain.harness.store.signatures import list_keys
 from splitbrain.harness.workers.local import LocalPool
@@ -84,7 +84,7 @@ def build_night(entries):
 
 def run_night(entries, pool):
     record = build_night(entries)
-    ended = [*Scheduler(night.create_night(Path("store"), record), Path("store"), pool).run_entries()]
+    ended = [*Scheduler(night_files.create_night(Path("store"), record), Path("store"), pool).run_entries()]
     assert sorted(entry.key for entry in ended) == sorted(entry.key for entry in entries)
     return record
 
@@ -183,7 +183,7 @@ def test_a_failure_ends_only_its_row_and_is_stored(monkeypatch):
     record = run_night([failing, replace(passing, seeds=3)], InProcess())
     failing, passing = record.entries
     assert (failing.state, failing.outcome) == ("done", "invalid")
-    assert (Path("store") / failing.runs[-1].folder / night.SMALL).exists()
+    assert (Path("store") / failing.runs[-1].folder / night_files.SMALL).exists()
     assert (passing.state, passing.outcome, passing.tried, len(passing.runs)) == ("done", "valid", 3, 1)
     assert store.read_results(Path("store") / passing.runs[0].folder).outcome == "valid"
     assert [*describe_seed_counts(record)] == ["Simulated seeds: set 3, register 1."]
@@ -308,7 +308,11 @@ def test_jobs_limits_the_rows_and_the_other_entries_together():
             return super().start_worker(job, output)
 
     record = build_night(entries)
-    [*Scheduler(night.create_night(Path("store"), record), Path("store"), CountingPool(1)).run_entries()]
+    [
+        *Scheduler(
+            night_files.create_night(Path("store"), record), Path("store"), CountingPool(1)
+        ).run_entries()
+    ]
     assert running == [1, 1, 1]  # the row's first seed is a job of its own
     assert [entry.outcome for entry in record.entries] == ["valid", "valid"]
 

@@ -12,7 +12,7 @@ from splitbrain.harness.cli import main
 from splitbrain.harness.cli.simulation import _build_sweep_plan
 from splitbrain.harness.options import parse_run_options
 from splitbrain.harness.simulation.sweep import SweepPlan
-from splitbrain.harness.store import night
+from splitbrain.harness.store import night_files
 
 TABLE = '[[runs]]\nworld = "sim"\nworkload = "{}"\nnemesis = "{}"\nseeds = 30\n{}'
 
@@ -74,5 +74,5 @@ def test_an_interrupted_night_of_the_last_release_resumes():
     directory.mkdir(parents=True)
     shutil.copy(Path(__file__).parents[2] / "store/releases/1ef762c/night.json", directory)
     assert main(["night", "--resume"]) == 0
-    [entry] = night.read(directory).entries
+    [entry] = night_files.read(directory).entries
     assert (entry.state, entry.tried) == ("done", 2)

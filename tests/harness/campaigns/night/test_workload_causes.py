@@ -7,15 +7,9 @@ import pytest
 from splitbrain.harness.campaigns.night.context import TrialContext
 from splitbrain.harness.reading.index import hunt, words
 from splitbrain.harness.store import ProblemRecord, Results
-from splitbrain.harness.store.night import (
-    EntryRecord,
-    HuntRecord,
-    NightRecord,
-    PlanRecord,
-    RunRecord,
-    TrialRecord,
-)
+from splitbrain.harness.store.night import EntryRecord, HuntRecord, NightRecord, PlanRecord, RunRecord
 from splitbrain.harness.store.signatures import NOT_RECOVERED, list_workload_symptoms
+from splitbrain.harness.store.trial_records import TrialRecord
 from splitbrain.harness.verdict import Evidence, Verdict
 
 STALE = "stale-read"

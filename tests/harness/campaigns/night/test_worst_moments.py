@@ -25,7 +25,7 @@ from splitbrain.harness.campaigns.night.scheduler import Scheduler
 from splitbrain.harness.campaigns.night.work import EntryJob
 from splitbrain.harness.cli import night as command_line
 from splitbrain.harness.reading.index import nights as index_nights
-from splitbrain.harness.store import StoreError
+from splitbrain.harness.store import StoreError, night_files
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store.night import EntryRecord, NightRecord, PlanRecord, RunRecord
 from splitbrain.harness.workers.dask import RemoteWorker
@@ -74,13 +74,13 @@ def test_what_is_told_while_a_night_ends_is_in_the_record_before_the_process_goe
     on_disk: list[str] = []
 
     def seen() -> None:
-        (folder,) = record.list_nights(tmp_path)
-        on_disk.extend(one.state for one in record.read(folder).entries)
+        (folder,) = night_files.list_nights(tmp_path)
+        on_disk.extend(one.state for one in night_files.read(folder).entries)
 
     machines: Any = SimpleNamespace(
         get_concurrency_limit=lambda: 1, start_worker=lambda job, output: Slow(job, seen)
     )
-    keeper = record.create_night(tmp_path, planned(entry()))
+    keeper = night_files.create_night(tmp_path, planned(entry()))
     night = Scheduler(keeper, tmp_path, machines)
     assert night._start_entries()
     night._stop_workers()
@@ -93,8 +93,8 @@ def test_what_is_told_while_a_night_ends_is_in_the_record_before_the_process_goe
 
 def test_who_goes_on_with_a_night_has_what_was_written_last(tmp_path: Path) -> None:
     options = cli.dispatch._build_parser().parse_args(["night", "--resume", f"--store={tmp_path}"])
-    keeper = record.create_night(tmp_path, planned(entry(state="running"), entry("wr")))
-    taken: list[record.NightRecordWriter] = []
+    keeper = night_files.create_night(tmp_path, planned(entry(state="running"), entry("wr")))
+    taken: list[night_files.NightRecordWriter] = []
     thread = threading.Thread(
         target=lambda: taken.append(command_line._open_night_to_resume(tmp_path, options))
     )
@@ -106,7 +106,7 @@ def test_who_goes_on_with_a_night_has_what_was_written_last(tmp_path: Path) -> N
     keeper.close()
     thread.join()
     taken[0].close()
-    assert record.read(keeper.folder).entries[0].outcome == "invalid"
+    assert night_files.read(keeper.folder).entries[0].outcome == "invalid"
 
 
 # --- 3. A night was killed while it repeated a failure
@@ -125,7 +125,7 @@ def test_what_failed_in_a_night_that_was_killed_comes_first() -> None:
 def test_a_night_of_another_version_is_refused_in_a_sentence(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    record.create_night(tmp_path, planned(entry(options=["--gone=1"]))).close()
+    night_files.create_night(tmp_path, planned(entry(options=["--gone=1"]))).close()
     assert cli.main(["night", "--resume", f"--store={tmp_path}"]) == 64
     assert "--gone" in capsys.readouterr().err
 
@@ -153,7 +153,7 @@ def test_results_that_have_no_room_are_told_as_that(tmp_path: Path, monkeypatch:
     machines: Any = SimpleNamespace(
         get_concurrency_limit=lambda: 1, start_worker=lambda job, output: remote(tmp_path, "set-none/x")
     )
-    night = Scheduler(record.create_night(tmp_path, planned(entry())), tmp_path, machines)
+    night = Scheduler(night_files.create_night(tmp_path, planned(entry())), tmp_path, machines)
     with pytest.raises(StoreError):
         list(night.run_entries())
 
@@ -175,11 +175,11 @@ def test_runs_that_come_back_keep_names_by_which_they_are_found(tmp_path: Path) 
 
 def test_a_damaged_night_does_not_keep_the_next_from_beginning(tmp_path: Path) -> None:
     """(A damaged one says nothing.)"""
-    keeper = record.create_night(tmp_path, planned(entry()))
+    keeper = night_files.create_night(tmp_path, planned(entry()))
     keeper.close()
     file = keeper.folder / "night.json"
     file.write_bytes(file.read_bytes().replace(b"memory", b"\xffemory", 1))
-    assert record.read_recent_nights(tmp_path) == []
+    assert night_files.read_recent_nights(tmp_path) == []
 
 
 # --- 8. What interrupted a night is told as it was
@@ -192,11 +192,11 @@ def test_a_night_that_ended_on_a_full_disk_was_not_killed(
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
     machines: Any = SimpleNamespace(get_concurrency_limit=lambda: 1, start_worker=start_worker)
-    night = Scheduler(record.create_night(tmp_path, planned(entry())), tmp_path, machines)
+    night = Scheduler(night_files.create_night(tmp_path, planned(entry())), tmp_path, machines)
     with pytest.raises(StoreError):
         list(night.run_entries())
-    (folder,) = record.list_nights(tmp_path)
-    assert record.read(folder).entries[0].reason != "the night was killed"
+    (folder,) = night_files.list_nights(tmp_path)
+    assert night_files.read(folder).entries[0].reason != "the night was killed"
 
 
 # --- 9. A sweep that found nothing, and whose run for the report was in doubt

@@ -13,7 +13,7 @@ import pytest
 from splitbrain.harness import store
 from splitbrain.harness.reading import index, report
 from splitbrain.harness.reading.index import digests
-from splitbrain.harness.store import night
+from splitbrain.harness.store import night_files
 from splitbrain.harness.store.impact import Damage, Disruption, Impact
 from tests.harness.reading.index.many import runs
 from tests.support import screenshot
@@ -43,8 +43,8 @@ def thousand(tmp_path_factory: pytest.TempPathFactory) -> Path:
     with digests.open_locked_summary_file(root) as kept:
         kept.add(summaries)
     for name in {run.night for run in summaries}:  # each night has left its page, so only the last is written
-        (root / night.FOLDER / name).mkdir(parents=True)
-        (root / night.FOLDER / name / "index.html").write_text(empty)
+        (root / night_files.FOLDER / name).mkdir(parents=True)
+        (root / night_files.FOLDER / name / "index.html").write_text(empty)
     return index.update(root)
 
 
@@ -137,7 +137,7 @@ def test_a_red_hunt_has_its_failure_and_a_wide_table_on_the_first_screen(
         for row in ("db", "api", "queue", "worker", "cache")
         for column in columns
     ]
-    night.create_night(tmp_path, build_hunt(*trials)).close()
+    night_files.create_night(tmp_path, build_hunt(*trials)).close()
     page = index.update(tmp_path)
     screenshot.open_page(chromium, page, width=1280, height=800)
     box = chromium.find_element("css selector", ".checklist").rect

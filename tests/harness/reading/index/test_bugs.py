@@ -16,7 +16,7 @@ from splitbrain.harness.reading.index.summary import format_markdown
 from splitbrain.harness.reading.index.view import build_night_view
 from splitbrain.harness.reading.kept.proof import count_required_runs
 from splitbrain.harness.records.run import CapacityRecord
-from splitbrain.harness.store import Outcome
+from splitbrain.harness.store import Outcome, night_files
 from splitbrain.harness.store import night as record
 from tests.support.nights import Nights, entry, plan
 
@@ -265,7 +265,9 @@ def test_nothing_is_promised_of_what_has_not_run(
     assert words.build_headline(shown)[0] == word
     assert next(words.describe_plan_progress(shown)) == said
     assert shown.planned is not None
-    keeper = record.NightRecordWriter(nights.root / record.FOLDER / "20260302T220000", shown.planned)
+    keeper = night_files.NightRecordWriter(
+        nights.root / night_files.FOLDER / "20260302T220000", shown.planned
+    )
     try:
         assert words.build_headline(build_night_view(look(nights)))[0] == "No failure so far"
     finally:

@@ -15,7 +15,7 @@ from splitbrain.harness.reading.index.checklist_text import format_checklist
 from splitbrain.harness.reading.index.hunt import format_summary, summarize
 from splitbrain.harness.reading.judge.judgement import judge_run
 from splitbrain.harness.reading.report.impact import measure_impact
-from splitbrain.harness.store import night
+from splitbrain.harness.store import night, night_files, trial_records
 from splitbrain.harness.store.checklist import PlannedCell
 from splitbrain.harness.store.impact import Damage, Impact
 from splitbrain.harness.store.setup_record import NodeSetup, SetupRecord
@@ -129,7 +129,7 @@ def test_the_table_follows_the_failures_in_the_terminal():
 def test_the_page_and_the_summary_link_each_run_and_escape_names(tmp_path):
     record = build_mixed_hunt()
     report = f"{record.entries[1].runs[0].folder}/report.html"
-    writer = night.create_night(tmp_path, record)
+    writer = night_files.create_night(tmp_path, record)
     writer.close()
     (tmp_path / report).parent.mkdir(parents=True)
     (tmp_path / report).touch()
@@ -220,13 +220,15 @@ def test_a_cell_with_several_turns_shows_the_worst_without_its_victim(outages, t
     ("images", "origin"),
     [
         (None, "in a random trial"),
-        (night.ImageStatistics(symptom="lost-write"), "in a crash image of trial 2"),
+        (trial_records.ImageStatistics(symptom="lost-write"), "in a crash image of trial 2"),
     ],
 )
 def test_the_page_says_where_a_failure_outside_the_table_was_found(tmp_path, images, origin):
     cell = build_trial("valid", "power db", cell=("db", "power cut"))
     cell.seed = 7
-    night.create_night(tmp_path, build_hunt(cell, build_trial("invalid", "power db", images=images))).close()
+    night_files.create_night(
+        tmp_path, build_hunt(cell, build_trial("invalid", "power db", images=images))
+    ).close()
     assert f" · {origin}" in index.update(tmp_path).read_text()
 
 

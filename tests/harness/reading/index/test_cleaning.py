@@ -17,7 +17,7 @@ from splitbrain.harness.reading import index
 from splitbrain.harness.reading.index import digests
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.scenarios.formatting import format_as_pytest_test
-from splitbrain.harness.store import marking, night, ownership, paths
+from splitbrain.harness.store import marking, night_files, ownership, paths
 
 HUNT = Path(__file__).parents[2] / "store/releases/ca1da9bf/stores/hunt"
 RUN = HUNT / "invariant-none/20270102T115049"
@@ -58,7 +58,7 @@ def test_what_is_in_use_stays(tmp_path):
     runs = store.list_runs(root)
     rerun = copy_run(root / "kept/keep-a1b2c3d4")
     with (
-        closing(night.NightRecordWriter(night.list_nights(root)[0])) as writer,
+        closing(night_files.NightRecordWriter(night_files.list_nights(root)[0])) as writer,
         store.hold_run_lock(rerun.parents[1]),
         marking.open_scratch_directory(root) as scratch,
     ):
@@ -136,8 +136,8 @@ def test_each_test_of_an_earlier_hunt_keeps_its_newest_run(tmp_path):
     root = shutil.copytree(HUNT, tmp_path / "store")
     newest = {run.parent: run for run in sorted(store.list_runs(root))}
     assert len(newest) > 1
-    later = shutil.copytree(night.list_nights(root)[0], root / "nights/20280101T000000")
-    store.write(later / "night.json", replace(night.read(later), entries=[]))
+    later = shutil.copytree(night_files.list_nights(root)[0], root / "nights/20280101T000000")
+    store.write(later / "night.json", replace(night_files.read(later), entries=[]))
     clean(root, "--keep=1")
     assert set(store.list_runs(root)) == set(newest.values())
 

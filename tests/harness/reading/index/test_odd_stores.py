@@ -15,6 +15,7 @@ from splitbrain.harness import cli, store
 from splitbrain.harness.reading import index
 from splitbrain.harness.reading.index import nights as index_nights
 from splitbrain.harness.store import night as record
+from splitbrain.harness.store import night_files
 from tests.support.nights import Nights, entry, plan
 from tests.support.pages import text_of
 from tests.support.privileges import require_root
@@ -44,7 +45,7 @@ def test_a_planned_night_has_its_runs_though_the_clock_went_back(nights: Nights)
 def test_a_night_that_skipped_everything_is_not_silent_about_it(nights: Nights) -> None:
     """harness/campaigns/night/plan.py, rule 3. Last night all was well; tonight the engine was gone."""
     nights.night("1.0")
-    folder = nights.root / record.FOLDER / "20260303T220000"
+    folder = nights.root / night_files.FOLDER / "20260303T220000"
     folder.mkdir(parents=True)
     told = record.NightRecord(
         started="", finished="x", plan=record.PlanRecord(path=None, text=""), budget_seconds=60, versions={},
@@ -180,8 +181,8 @@ def test_the_page_of_a_night_that_is_over_does_not_say_that_it_goes_on(nights: N
     ran = nights.run(("set", "none", ""), "1.0", 5)
     runs = [record.RunRecord(folder=f"set-none/{ran.name}", outcome="valid")]
     plan(nights, entry("set", state="done", runs=runs), entry("wr", state="planned"))
-    folder = nights.root / record.FOLDER / "20260302T220000"
-    keeper = record.NightRecordWriter(folder, record.read(folder))
+    folder = nights.root / night_files.FOLDER / "20260302T220000"
+    keeper = night_files.NightRecordWriter(folder, night_files.read(folder))
     nights.run(("register", "none", ""), "1.0", 60)  # somebody's, beside it
     index.update(nights.root)
     assert "The plan is running" in text_of(folder / "index.html")
@@ -196,8 +197,8 @@ def test_the_page_of_a_night_that_was_killed_does_not_say_for_ever_that_it_goes_
     ran = nights.run(("set", "none", ""), "1.0", 5)
     runs = [record.RunRecord(folder=f"set-none/{ran.name}", outcome="valid")]
     plan(nights, entry("set", state="done", runs=runs), entry("wr", state="running"))
-    folder = nights.root / record.FOLDER / "20260302T220000"
-    keeper = record.NightRecordWriter(folder, record.read(folder))
+    folder = nights.root / night_files.FOLDER / "20260302T220000"
+    keeper = night_files.NightRecordWriter(folder, night_files.read(folder))
     index.update(nights.root)
     keeper.close()  # it is killed
     nights.run(("register", "none", ""), "1.0", 24 * 60)  # the next night

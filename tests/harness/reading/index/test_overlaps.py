@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from splitbrain.harness import store
 from splitbrain.harness.reading import index
 from splitbrain.harness.reading.index.nights import read_store
-from splitbrain.harness.store import night
+from splitbrain.harness.store import night, night_files
 from tests.support.nights import entry, plan
 
 PASS, FAILURE = ("register", "none", ""), ("set", "none", "loses writes")
@@ -75,8 +75,8 @@ def add_planned_night(nights):
     failure = nights.run(FAILURE, "1.0", 1)
     runs = [night.RunRecord(folder=f"set-none/{failure.name}", outcome="invalid")]
     plan(nights, entry("set", state="done", outcome="invalid", runs=runs))
-    [folder] = night.list_nights(nights.root)
-    store.write(folder / "night.json", replace(night.read(folder), spent_seconds=600.0))
+    [folder] = night_files.list_nights(nights.root)
+    store.write(folder / "night.json", replace(night_files.read(folder), spent_seconds=600.0))
     return folder
 
 
@@ -90,7 +90,7 @@ def test_only_a_run_during_a_planned_night_joins_it(nights, minute, minutes_long
 
 
 def test_a_run_beside_a_resumed_night_does_not_hide_it(nights):
-    with closing(night.NightRecordWriter(add_planned_night(nights))):
+    with closing(night_files.NightRecordWriter(add_planned_night(nights))):
         nights.begins += timedelta(days=1)
         add_run(nights, PASS, 0)
     index.update(nights.root)

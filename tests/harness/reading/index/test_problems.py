@@ -11,7 +11,7 @@ from splitbrain.harness.reading.index.listing import build_hunt_failure
 from splitbrain.harness.reading.index.problems import find_problem, list_problems
 from splitbrain.harness.records.run import FailureRecord
 from splitbrain.harness.records.standings import KeptRecord, Standing
-from splitbrain.harness.store import night
+from splitbrain.harness.store import night, trial_records
 
 LOST, STALE, STUCK = "lost-write", "stale-read", "not-recovered"
 NUMBERS = count()
@@ -19,7 +19,7 @@ NUMBERS = count()
 
 def make_run(*keys, kept=(), outcome="invalid", images=None, **fields):
     failures = [FailureRecord(symptom=key, evidence="Evidence. " * 30) for key in keys]
-    trial = night.TrialRecord(
+    trial = trial_records.TrialRecord(
         symptoms=[*keys], faults={}, aimed=0, events=[], failures=failures, images=images
     )
     standings = [
@@ -30,7 +30,9 @@ def make_run(*keys, kept=(), outcome="invalid", images=None, **fields):
 
 
 def make_image(key, place):
-    return make_run(key, images=night.ImageStatistics(symptom=key, sign=f"warning:{place}", place=place))
+    return make_run(
+        key, images=trial_records.ImageStatistics(symptom=key, sign=f"warning:{place}", place=place)
+    )
 
 
 def make_kept(name="old"):
@@ -134,7 +136,7 @@ def test_any_number_of_notes_fits_one_screen():
 @pytest.mark.parametrize(("lost", "is_named"), [(190, True), (2, False)])
 def test_a_problem_names_its_largest_loss(lost, is_named):
     live, place = make_run(LOST), "kill:empty spool, then write spool"
-    image = make_run(LOST, images=night.ImageStatistics(symptom=LOST, place=place))
+    image = make_run(LOST, images=trial_records.ImageStatistics(symptom=LOST, place=place))
     live.trial.losses, image.trial.losses = {LOST: 1}, {LOST: lost}
     sentence = f"The largest loss is {lost} writes, in a crash image at “{place}” (run {image.folder})."
     assert (sentence in read_summary(make_hunt([live], [image]))) == is_named

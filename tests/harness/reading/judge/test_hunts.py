@@ -13,7 +13,8 @@ from splitbrain.harness.reading.judge.judgement import judge_run
 from splitbrain.harness.records.run import UNCONFIRMED
 from splitbrain.harness.store.checklist import PlannedCell
 from splitbrain.harness.store.impact import Damage, Impact
-from splitbrain.harness.store.night import OUT_OF_TIME, ImageStatistics, RunRecord
+from splitbrain.harness.store.night import OUT_OF_TIME, RunRecord
+from splitbrain.harness.store.trial_records import ImageStatistics
 from splitbrain.harness.verdict import Evidence, Verdict
 from tests.support.absences import build_history, lose
 from tests.support.hunt_records import DECLINED, build_hunt, build_trial

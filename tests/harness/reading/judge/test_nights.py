@@ -25,9 +25,10 @@ from splitbrain.harness.reading.judge.nights import judge_night
 from splitbrain.harness.reading.report.formatting import OUTCOME_NAMES
 from splitbrain.harness.records import formats
 from splitbrain.harness.records.availability import AvailabilityPromise
-from splitbrain.harness.store import night
+from splitbrain.harness.store import night, night_files
 from splitbrain.harness.store.checklist import PlannedCell
-from splitbrain.harness.store.night import AVAILABLE, RunRecord
+from splitbrain.harness.store.night import RunRecord
+from splitbrain.harness.store.trial_records import AVAILABLE
 from splitbrain.harness.suite.night import PytestNightRunner
 from splitbrain.harness.systems import Options
 from tests.support.absences import NODES, build_history, down, lose
@@ -199,10 +200,10 @@ def index_runs(root, name, records):
 def test_all_outputs_agree_with_the_judge(records):
     with tempfile.TemporaryDirectory() as name, redirect_stdout(StringIO()) as terminal:
         root = Path(name)
-        with closing(night.create_night(root, records[0], records[1:])) as writer:
+        with closing(night_files.create_night(root, records[0], records[1:])) as writer:
             index_runs(root, writer.folder.name, records)
             for folder, record in zip(
-                [writer.folder, *night.list_hunts(writer.folder)], records, strict=True
+                [writer.folder, *night_files.list_hunts(writer.folder)], records, strict=True
             ):
                 store.write(folder / "night.json", record)
         page, summary = index.update(root).read_text(), (root / "summary.md").read_text()
