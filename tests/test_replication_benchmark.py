@@ -74,7 +74,7 @@ FAKE_HUNT = """
 import signal, sys
 from pathlib import Path
 from splitbrain.harness import store
-from splitbrain.harness.store import night
+from splitbrain.harness.store import night, night_files
 from tests.support.benchmark_hunts import write_trial
 
 root = Path(sys.argv[-1].removeprefix("--store="))
@@ -88,7 +88,7 @@ record = night.NightRecord(
     entries=[write_trial(root, "kill@n1", "stuck"), write_trial(root, "pause@n1", "lost")],
     hunt=night.HuntRecord(options=[], seed=1),
 )
-night.create_night(root, record).close()
+night_files.create_night(root, record).close()
 if not record.finished:
     signal.sigwait([signal.SIGINT])
 """

@@ -29,7 +29,7 @@ GOES_ON = """
 import sys
 from pathlib import Path
 from splitbrain.harness import store
-from splitbrain.harness.store import night as record
+from splitbrain.harness.store import night as record, night_files
 folder = Path(sys.argv[1])
 keeper = night_files.NightRecordWriter(folder, store.read(folder / "night.json", record.NightRecord))
 print("begun", flush=True)
