@@ -6,6 +6,8 @@ A connection arrives in one of two ways:
 - From another process of the same user, at a port on loopback. The kernel has accepted the connection before
   the node is dialled, so a refusal becomes a reset. A connection that its client has already closed has no
   known user, and is dropped.
+
+Another process (`relay`) then copies the data. A world's tunnel, as to a pod, still passes through this one.
 """
 
 from __future__ import annotations
@@ -15,23 +17,69 @@ import concurrent.futures
 import errno
 import os
 import socket
-import struct
-from collections.abc import Awaitable, Callable, Coroutine, Mapping
-from contextlib import ExitStack, suppress
+import subprocess
+import sys
+from collections.abc import Callable, Coroutine, Iterator, Mapping
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from typing import Any
 
 from splitbrain.harness.worlds import Cluster, InjectionError, SetupError
 from splitbrain.harness.worlds.endpoints import get_endpoints
 from splitbrain.harness.worlds.links.reset import find_peer_user
-from splitbrain.harness.worlds.real import interception
+from splitbrain.harness.worlds.real import interception, relay
 from splitbrain.harness.worlds.real.interception import LOOPBACK, Route
-
-_Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 _DIAL_SECONDS = 1.0
 """How long `connect` waits for a node, even on a non-blocking socket. Then it succeeds, and data waits."""
-_CHUNK_BYTES = 1 << 16
+
+
+class _NodeConnection(asyncio.Protocol):
+    """A connection to a node, whose socket goes to the relay.
+
+    The world keeps the transport, and aborts it if the node vanishes. The tether passes that on.
+    """
+
+    def __init__(self) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._tether: socket.socket | None = None
+        self.early = b""
+        """What the node has sent before the reading could be paused."""
+        self.sockets: list[socket.socket] = []
+        """The node's socket and the tether's other end, until the relay has them."""
+
+    def data_received(self, data: bytes) -> None:
+        self.early += data
+
+    def eof_received(self) -> bool:
+        return True  # the relay reads it again
+
+    def connection_lost(self, error: Exception | None) -> None:
+        if self._tether is not None:
+            self._loop.remove_reader(self._tether)
+            self._tether.close()
+
+    def detach(self, transport: asyncio.Transport) -> None:
+        """Stop reading, and fill `sockets`. Raises OSError."""
+        if transport.is_closing():
+            raise ConnectionResetError(errno.ECONNRESET, os.strerror(errno.ECONNRESET))
+        transport.pause_reading()
+        try:
+            self.sockets.append(socket.socket(fileno=os.dup(transport.get_extra_info("socket").fileno())))
+            self._tether, theirs = socket.socketpair()
+        except OSError:
+            self.close_sockets()
+            transport.abort()
+            raise
+        self.sockets.append(theirs)
+        self._loop.add_reader(self._tether, transport.abort)
+
+    def close_sockets(self) -> None:
+        while self.sockets:
+            self.sockets.pop().close()
+
+
+_Dial = concurrent.futures.Future[_NodeConnection] | asyncio.Task[_NodeConnection]
 
 
 class Forwarder:
@@ -43,11 +91,14 @@ class Forwarder:
         self._loop = asyncio.get_running_loop()
         self._targets: dict[int, tuple[str, int]] = {}
         """The node and its port, by the port on loopback."""
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks: set[asyncio.Task[Any]] = set()
         self.cleanups = ExitStack()
         """What to undo when the event loop ends."""
-        self.cleanups.enter_context(interception.intercept(self))
-        self.cleanups.enter_context(interception.exempt_thread())
+        with ExitStack() as started:
+            self._relay = started.enter_context(_start_relay())
+            started.enter_context(interception.intercept(self))
+            started.enter_context(interception.exempt_thread())
+            self.cleanups.push(started.pop_all())
         self._start(asyncio.Event().wait()).add_done_callback(lambda _: self.cleanups.close())
 
     def listen(self, node: str, port: int) -> int:
@@ -88,66 +139,66 @@ class Forwarder:
                     dial.result()
                 client = connect_client()
             finally:
-                self._loop.call_soon_threadsafe(self._start_relay, client, dial)
+                # If the node has answered, this happens at once: the caller may keep the GIL from here on.
+                dial.add_done_callback(partial(self._hand_over, client))
         except (RuntimeError, concurrent.futures.CancelledError) as error:  # the event loop has just ended
             raise OSError(errno.ENETDOWN, "the cluster is closed") from error
 
-    def _start_relay(self, client: socket.socket | None, dial: concurrent.futures.Future[_Streams]) -> None:
-        self._start(_relay(client, asyncio.wrap_future(dial)))
+    def _hand_over(self, client: socket.socket | None, dial: _Dial) -> None:
+        """Give both sockets to the relay. If one is missing, reset the other. Any thread may call this."""
+        node = None if dial.cancelled() or dial.exception() else dial.result()
+        sockets = [*filter(None, [client]), *(node.sockets if node else ())]
+        is_relayed = False
+        if client is not None and node is not None:
+            with suppress(OSError):  # the cluster has just closed
+                socket.send_fds(self._relay, [b"." + node.early], [one.fileno() for one in sockets])
+                is_relayed = True
+        for sock in sockets:
+            if not is_relayed:
+                relay.reset_on_close(sock)
+            sock.close()
 
     def _accept(self, listener: socket.socket, node: str, port: int) -> None:
         with suppress(OSError), listener.accept()[0] as client:
             if find_peer_user(client) == os.geteuid():
-                self._start(_relay(client.dup(), self._dial(node, port)))
+                dial = self._start(self._dial(node, port))
+                dial.add_done_callback(partial(self._hand_over, client.dup()))
             else:
-                _reset_on_close(client)
+                relay.reset_on_close(client)
 
-    async def _dial(self, node: str, port: int) -> _Streams:
+    async def _dial(self, node: str, port: int) -> _NodeConnection:
         """Connect to a node. Raises OSError."""
-        reader = asyncio.StreamReader()
+        connection = _NodeConnection()
         # With `--tls`, a cluster would add its own TLS to the client's.
         options = {"is_raw": True} if get_endpoints(self._cluster).has_tls else {}
         try:
-            transport, protocol = await self._cluster.connect(
-                partial(asyncio.StreamReaderProtocol, reader), node, port, **options
-            )
+            transport, _ = await self._cluster.connect(lambda: connection, node, port, **options)
         except (InjectionError, SetupError) as error:  # the cluster is closing, or has lost the node's host
             raise OSError(errno.ENETDOWN, str(error)) from error
-        return reader, asyncio.StreamWriter(transport, protocol, reader, self._loop)
+        connection.detach(transport)
+        return connection
 
-    def _start(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[None]:
+    def _start(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
         self._tasks.add(task := self._loop.create_task(work))
         task.add_done_callback(self._tasks.discard)
         return task
 
 
-async def _relay(client: socket.socket | None, dial: Awaitable[_Streams]) -> None:
-    """Copy both ways until both sides have closed. After an error, or without a client, reset them."""
-    with suppress(OSError), ExitStack() as resets:
-        if client is not None:
-            client_reader, client_writer = await asyncio.open_connection(sock=client)
-            resets.callback(_reset, client_writer)
-        node_reader, node_writer = await dial
-        resets.callback(_reset, node_writer)
-        if client is not None:
-            await asyncio.gather(_copy(client_reader, node_writer), _copy(node_reader, client_writer))
-            resets.pop_all()
-            client_writer.close()
-            node_writer.close()
-
-
-async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    while data := await reader.read(_CHUNK_BYTES):
-        writer.write(data)
-        await writer.drain()
-    writer.write_eof()
-
-
-def _reset(writer: asyncio.StreamWriter) -> None:
-    with suppress(OSError):  # the socket is already closed
-        _reset_on_close(writer.get_extra_info("socket"))
-    writer.transport.abort()
-
-
-def _reset_on_close(sock: socket.socket) -> None:
-    sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+@contextmanager
+def _start_relay() -> Iterator[socket.socket]:
+    """Run the relay during the block, and yield the socket for its messages. Raises OSError."""
+    ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+    with ours:
+        with theirs:
+            process = subprocess.Popen(
+                [sys.executable, "-I", "-S", relay.__file__],
+                stdin=theirs.fileno(),
+                stdout=subprocess.DEVNULL,
+                start_new_session=True,  # Ctrl-C must leave the test's clean-up its connections
+            )
+        ours.setblocking(True)  # whatever the test's default timeout is
+        try:
+            yield ours
+        finally:
+            ours.shutdown(socket.SHUT_RDWR)  # closing is not enough if the test has forked
+            process.wait()

@@ -371,3 +371,28 @@ def test_a_library_in_c_is_rebound_whenever_it_is_loaded(real_processes, tmp_pat
         # The port on loopback listens, so only the replacement of `connect` can report the node's refusal.
         assert [one.dial(b"127.0.0.1", port) for one in (early, late)] == [errno.ECONNREFUSED] * 2
     assert [one.dial(b"127.0.0.1", port) for one in (early, late)] == [errno.EINPROGRESS] * 2
+
+
+IMPATIENT_LIBRARY = """
+#include <arpa/inet.h>
+#include <sys/time.h>
+#include <unistd.h>
+int ask(int port) {
+    struct sockaddr_in to = {AF_INET, htons(port), {inet_addr("127.0.0.1")}};
+    struct timeval patience = {10, 0};
+    char response[16];
+    int fd = socket(AF_INET, SOCK_STREAM, 0);
+    setsockopt(fd, SOL_SOCKET, SO_RCVTIMEO, &patience, sizeof patience);
+    int count = connect(fd, (void *)&to, sizeof to) || write(fd, "GET / HTTP/1.0\\r\\n\\r\\n", 18) < 0
+        ? -1 : read(fd, response, sizeof response);
+    close(fd);
+    return count;
+}
+"""
+
+
+def test_a_library_that_keeps_the_gil_gets_its_response(pair, tmp_path):
+    require_programs("gcc")
+    (tmp_path / "ask.c").write_text(IMPATIENT_LIBRARY)
+    subprocess.run(["gcc", "-shared", "-fPIC", "-o", "ask.so", "ask.c"], cwd=tmp_path, check=True)
+    assert ctypes.PyDLL(str(tmp_path / "ask.so")).ask(pair.address("n1").port) > 0
