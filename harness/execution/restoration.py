@@ -29,8 +29,6 @@ from splitbrain.harness.history import BrokenHistory
 from splitbrain.harness.reading.report import embedded_run
 from splitbrain.harness.reading.report.embedded_run import REPORT, RESTORED, is_restored
 from splitbrain.harness.store import (
-    ADAPTER,
-    WORKLOAD,
     StoreError,
     check_directory_formats,
     marking,
@@ -106,7 +104,7 @@ def _unpack(directory: Path) -> None:
 
 
 def _move_data_files(source: Path, directory: Path) -> None:
-    files = [file for file in source.iterdir() if file.name not in (ADAPTER, WORKLOAD)]
+    files = [*source.iterdir()]
     for file in files:
         target = paths.require_safe_path(directory / file.name)
         if os.path.lexists(target) and target.read_bytes() != file.read_bytes():

@@ -15,6 +15,7 @@ from pathlib import Path
 from splitbrain.harness import store
 from splitbrain.harness.run.setup_record import collect_files, get_description, get_launch_log
 from splitbrain.harness.store import redaction
+from splitbrain.harness.store.checkouts import iter_enclosing
 from splitbrain.harness.store.secret_index import FingerprintWriter
 from splitbrain.harness.support.secrecy import Secrets, context, process
 from splitbrain.harness.test import Test
@@ -22,6 +23,8 @@ from splitbrain.harness.worlds import Cluster
 from splitbrain.harness.worlds.real.launches import LaunchLog
 
 _KEY_FILE = re.compile(r"secret|passw|cookie|token|key(?:file)?$|key\.", re.IGNORECASE)
+_DOTENV_TEMPLATES = (".example", ".sample", ".template", ".dist")
+_DOTENV_BYTES_MAX = 1 << 20
 
 
 class SecretCollector:
@@ -38,7 +41,7 @@ class SecretCollector:
         process.note_public(names)
         process.remember_run(directory, self.secrets)
         self._add(redaction.list_option_secrets(test.options), self._list_secrets_in_own_code())
-        self._add(context.list_secrets(self._description.text))
+        self._add(context.list_secrets(self._description.text), self._list_dotenv_secrets())
         self.update(None)
 
     def update(self, cluster: Cluster | None) -> None:
@@ -77,6 +80,18 @@ class SecretCollector:
         if (invariant := self._description.invariant) is not None:  # a failure is named after its check
             names += [*invariant.submissions, *invariant.checks]
         return [*map(str, (Path.cwd(), self._description.file, *names))]
+
+    def _list_dotenv_secrets(self) -> Iterator[str]:
+        """Yield the values of the project's `.env` files, which a program may load by itself."""
+        starts = [Path.cwd()]
+        if self._description.file:
+            starts.append(Path(self._description.file).absolute().parent)
+        for directory in dict.fromkeys(one for start in starts for one in iter_enclosing(start)):
+            for path in [directory / ".env", *directory.glob(".env.*")]:
+                with suppress(OSError):
+                    if path.is_file() and path.suffix not in _DOTENV_TEMPLATES:
+                        with path.open(encoding="utf-8-sig", errors="replace") as file:
+                            yield from context.list_dotenv_secrets(file.read(_DOTENV_BYTES_MAX))
 
     def _list_secrets_in_own_code(self) -> Iterator[str]:
         for name, part in ((store.ADAPTER, self._test.system), (store.WORKLOAD, self._test.workload)):

@@ -11,11 +11,10 @@ from pathlib import Path
 
 from splitbrain.harness import store
 from splitbrain.harness.records.node_files import FIXED_HOMES_PATH
-from splitbrain.harness.run.named_files import SETUP_SUFFIXES, SOURCE_SUFFIXES, collect_named_files
+from splitbrain.harness.run.named_files import SETUP_SUFFIXES, collect_named_files
 from splitbrain.harness.store import redaction, setup_record
 from splitbrain.harness.store.setup_record import NodeSetup, SetupRecord
 from splitbrain.harness.support.secrecy import Secrets
-from splitbrain.harness.support.secrecy.code import hide_in_code
 from splitbrain.harness.systems.described.actions import Action
 from splitbrain.harness.systems.described.description import Description
 from splitbrain.harness.systems.described.outline import format_action, format_requests
@@ -70,14 +69,13 @@ def write_setup_record(directory: Path, test: Test, cluster: Cluster, secrets: S
     if client and here is None:
         here = Path.cwd()
     named = collect_named_files(here, commands) if here else {}
+    # No rule finds every secret in a program's source, so that stays private.
+    named = {name: text for name, text in named.items() if Path(name).suffix in SETUP_SUFFIXES}
     files = {**named, **collect_files(log, description, directory)}
     requests = format_requests(test.system, get_profile(test.workload))
 
-    def clean(text: str, name: str = "") -> str:
-        text = (
-            hide_in_code(text, secrets) if Path(name).suffix in SOURCE_SUFFIXES else secrets.hide_source(text)
-        )
-        text = text.encode(errors="replace").decode()
+    def clean(text: str) -> str:
+        text = secrets.hide_source(text).encode(errors="replace").decode()
         homes = [directory.resolve() / "nodes", Path(FIXED_HOMES_PATH)]
         return redaction.shorten_paths(text, [*homes, *filter(None, [here])])
 
@@ -113,11 +111,7 @@ def write_setup_record(directory: Path, test: Test, cluster: Cluster, secrets: S
         program=str(test.system.name),
         nodes={node: describe_node(node, launches) for node, launches in log.by_node.items()},
         system_file=clean(description.text),
-        files={
-            name: clean(text, name)
-            for name, text in files.items()
-            if not _SECRET_FILE.search(Path(name).name)
-        },
+        files={name: clean(text) for name, text in files.items() if not _SECRET_FILE.search(Path(name).name)},
         requests={
             name: [*map(clean, lines)]
             for name, lines in requests.items()

@@ -120,8 +120,22 @@ def hide_secrets_in_results(directory: Path, results: Results) -> Secrets:
     """Change the results of the run in `directory`, and return its secrets. Raises StoreError."""
     secrets = secret_index.load_secrets(directory)
     secret_index.add_evident_secrets(directory, secrets)
+    _add_quoted_words(directory, results, secrets)
     _assign_fields(results, secrets.hide_in(results))
     return secrets
+
+
+def _add_quoted_words(directory: Path, results: Results, secrets: Secrets) -> None:
+    """Add the random-looking words that the results quote from logs, errors and responses."""
+
+    def add_words(text: str) -> str:
+        secrets.add_random_words(text)
+        return text
+
+    quoting: list[object] = [results.problems, results.tolerated, results.log_findings]
+    if (directory / "history.jsonl").exists():  # without it, a proof's own values cannot be told from those
+        quoting += [results.summary, results.verdicts]
+    Secrets().hide_in(quoting, add_words)
 
 
 def _assign_fields(results: Results, source: Results) -> None:

@@ -26,6 +26,7 @@ from splitbrain.harness.faults.operations import SCRIPT_CALL
 from splitbrain.harness.records import formats
 from splitbrain.harness.store import paths, setup_record
 from splitbrain.harness.store.errors import StoreError
+from splitbrain.harness.store.history_words import OwnWords
 from splitbrain.harness.store.redaction import CONFIG_SUFFIXES
 from splitbrain.harness.store.setup_record import SecretPosition, SetupRecord
 from splitbrain.harness.store.upgrade import upgrade
@@ -90,6 +91,7 @@ def load_secrets(directory: Path) -> Secrets:
     A run without an index, as from release 0.3.0, has none. Its outputs get only the rules of context.
     """
     secrets, lines = process.get_run_secrets(directory) or Secrets(), _read_lines(directory)
+    secrets.own_words = OwnWords(directory)
     positions = [one for line in lines for one in line.positions] + _read_former_positions(directory)
     with suppress(OSError):
         secrets.add(setup_record.read_secrets(directory, SetupRecord(secrets=positions)))
@@ -102,7 +104,7 @@ def load_secrets(directory: Path) -> Secrets:
 
 
 def add_evident_secrets(directory: Path, secrets: Secrets) -> None:
-    """Add the tokens of well-known forms in the run's records, and the marked values in a test's requests.
+    """Add the tokens of well-known forms in the run's records, and the secrets in a test's requests.
 
     Once they are known, they are hidden in keys and values too, and those that differ stay different.
     """
@@ -114,7 +116,9 @@ def add_evident_secrets(directory: Path, secrets: Secrets) -> None:
         for _, _, block in _read_blocks({name: files[name] for name in _RECORDS if name in files}):
             secrets.add(token.decode() for token in pattern.findall(block))
             for quoted in {*_REQUEST_TEXT.findall(block)} if _SCRIPT_CALL in block else ():
-                secrets.add(context.list_request_secrets(setup_record.decode_secret(quoted)[-1]))
+                request = setup_record.decode_secret(quoted)[-1]
+                secrets.add(context.list_request_secrets(request))
+                secrets.add_random_words(request)
 
 
 def write_positions(directory: Path, secrets: Secrets) -> None:

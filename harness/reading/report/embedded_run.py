@@ -24,8 +24,6 @@ from splitbrain.harness.history import files
 from splitbrain.harness.reading.report.embedded_scenarios import SCENARIOS, read_public_scenarios
 from splitbrain.harness.records import formats
 from splitbrain.harness.store import (
-    ADAPTER,
-    WORKLOAD,
     StoreError,
     calls,
     paths,
@@ -43,8 +41,6 @@ SIGHTINGS = "sightings.json"
 FILES = (
     "test.json",
     "verdicts.json",
-    ADAPTER,
-    WORKLOAD,
     "history.jsonl",
     protocol_trace.FILE,
     calls.FILE,

@@ -26,9 +26,7 @@ from splitbrain.harness.records import node_files
 from splitbrain.harness.records.failure_kinds import get_kind
 from splitbrain.harness.records.leadership import LeadershipRecord
 from splitbrain.harness.store import (
-    ADAPTER,
     FAILED,
-    WORKLOAD,
     Results,
     StoreError,
     TestRecord,
@@ -228,17 +226,15 @@ def read_isolation_notes(run: StoredRun) -> list[str]:
         return [f"{path.name} cannot be read: {error.strerror}."]
 
 
-def read_source_and_config_files(run: StoredRun) -> Sequence[tuple[str, str]]:
+def read_setup_texts(run: StoredRun) -> Sequence[tuple[str, str]]:
     """Return (name, text) for the files that show how the system was tested.
 
-    These are the system file or the adapter's source, the workload's source, the nodes' commands and their
-    configuration.
+    These are the system file, the nodes' commands and their configuration. A program's source is private.
     """
     setup = run.setup or SetupRecord()
     commands = (f"# {name}\n" + "\n".join(one.preparations + one.starts) for name, one in setup.nodes.items())
     texts = {
         Path(run.system).name: setup.system_file,
-        **_read_texts(run, [run.directory / name for name in (ADAPTER, WORKLOAD)]),
         "The nodes' commands": "\n\n".join(commands),
         **read_config_files(run),
     }

@@ -16,7 +16,7 @@ from splitbrain.harness.reading.report.run_files import (
     StoredRun,
     load,
     read_isolation_notes,
-    read_source_and_config_files,
+    read_setup_texts,
 )
 from splitbrain.harness.reading.report.trust_advice import advise_on_trust
 from splitbrain.harness.records.failure_kinds import format_title
@@ -131,7 +131,7 @@ def _render(analysis: Analysis, *, has_issue: bool, has_logs: bool) -> str:
         data=packed,
         protocol=data.get("protocol"),
         carried=embedded_run.pack_public_files(run.files or PublicFiles(run.directory)),
-        texts=read_source_and_config_files(run),
+        texts=read_setup_texts(run),
         **shown,
     )
 

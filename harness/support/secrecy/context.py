@@ -12,6 +12,8 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from typing import Any
 
+from splitbrain.harness.support.secrecy.random_words import find_random_words, list_random_words
+
 HIDDEN = "(hidden)"
 
 Span = tuple[int, int]
@@ -93,7 +95,21 @@ TOKEN_FORMS = {
     r"(?:pypi-AgE|dckr_pat_|AGE-SECRET-KEY-)[\w-]{24,}": ("pypi-age", "dckr_pat_", "age-secret-key-"),
     r"eyJ[\w-]{8,}\.eyJ[\w-]{8,}\.[\w-]+": (),  # `_IN_TEXT` also finds a JSON web token that was cut
 }
-"""The tokens that their issuers give a prefix, with hints as in `_IN_TEXT`. RE2 reads these patterns too."""
+"""The tokens that their issuers give a prefix, with hints as in `_IN_TEXT`. RE2 reads these patterns too.
+
+They are hidden even in a history's own values. Elsewhere, `random_words` finds those of any issuer.
+"""
+_UNPLAIN = r"""(?=[^\s"'&]{6})(?![a-z]+[-_:/]?\d{1,5}(?![^\s"'&,.;:)]))(?=[^\s"'&]*\d)(?=[^\s"'&]*[a-z])"""
+"""Looks ahead for a word of letters and digits that is more than a numbered name, such as "order-17"."""
+_IN_SENTENCE = (
+    r"\b(?:password|passphrase|secret|api key|token)(?: is| was)? (?![^\s=]*=)"
+    rf"""{_UNPLAIN}([^\s"'()]*[^\s"'(),.;:])"""
+)
+_IN_LOGIN_CALL = (
+    r"\b(?:auth(?:enticate)?|log_?in|sign_?in|credentials)(?:=|: )?"
+    rf"\((?:[^()\n]{{0,200}}, ?)?b?(?:{_QUOTED})\)"
+)
+"""The last argument, as in `auth('app', 'X')`."""
 _SURE_HINTS = ("pass", "secret", "masterauth", *(f"{before}key" for before in "_.-isetnrghd"))
 """Not "key" alone, which a store may log in every line."""
 _LIKELY_HINTS = ("token", "cookie", "credential", "auth", "pass", "pw", "encrypt", "_key")
@@ -110,6 +126,19 @@ _IN_TEXT = {
     r"\w:([^\s/]{1,200})@(?:tcp|unix)\(": ("@tcp(", "@unix("),  # Go's driver for MySQL
     r"\b(?-i:Bearer|Basic) (?!(?-i:[A-Z]?[a-z]+)\b)([\w.~+/=-]{8,})": ("bearer ", "basic "),
     rf"\b(?:identified(?: with \w+)? by|password) (?:{_QUOTED})": ("identified", "password"),
+    rf"""{_SURE_WORD}["'], b?(?:{_QUOTED})(?=\))""": _SURE_HINTS,  # as in set('password', 'X')
+    _IN_SENTENCE: ("pass", "secret", "api key", "token"),
+    _IN_LOGIN_CALL: ("auth", "login", "log_in", "signin", "sign_in", "credentials"),
+    rf"""\b(?-i:AUTH)["',]* (?:["']?\w+["',]* )?["']?{_UNPLAIN}([^\s"']+)""": ("auth",),  # Redis
+    rf"""[?&](?:[\w.-]*[_-])?(?:key|sig|signature|code|session|sid|ticket)={_UNPLAIN}([^\s&"'()]+)""": (
+        *("key=", "sig=", "signature=", "code=", "session=", "sid=", "ticket="),
+    ),
+    rf"{_WORD}(?:>|</name>\s*<value>)([^<>\s][^<>]*)</": ("</",),
+    rf"""(?<![\w-])(?:-u|--user)(?:=|{_NEXT})["']?[a-z][^\s:{{]*:([^\s"']+)""": ("-u",),
+    rf"\b(?:mysql|mariadb){_OWN_FLAG}(?-i:p)(?![\"'],){_VALUE}": ("mysql", "mariadb"),
+    rf"\b(?:(?:redis|valkey)-cli{_OWN_FLAG}a|(?:mongo(?:sh)?|sshpass)\b{_OWN_FLAG}p){_NEXT}{_VALUE}": (
+        *("-cli", "mongo", "sshpass"),
+    ),
     r"\b(eyJ[\w-]{8,4000}+\.[\w-]{8,}\.[\w-]*)": ("eyj",),  # a JSON web token
     **{rf"(?:\b|(?<=\\[nt]))((?-i:{form}))": hints for form, hints in TOKEN_FORMS.items() if hints},
 }
@@ -129,8 +158,6 @@ _CAUSE_WORD = re.compile(
 _IN_QUOTED_LOG = re.compile(r"\w\| ")
 """A message quotes a node's log as in "n1| fatal: ..."."""
 _REST_OF_LINE = r"""(?![=:"'\[{|>])(\S.*?)(?:[ \t]+#.*)?\r?$"""
-_RANDOM_WORD = r"(?<![a-z\d+])(?<!sha256:)(?=(?:[a-z+]*+\d){3})(?=\d*+[a-z])([a-z\d+]{20,}={0,2})"
-"""A long word of letters and digits is a key more often than not, unless it is an image's digest."""
 _COMMIT = re.compile(r"(?<![A-Za-z\d+])[a-f\d]{40}(?![A-Za-z\d+])")
 _FILE_PATH = re.compile(r"""(?<![^\s='"])(?:~|\.{1,2}|[a-z_-]+)?/[\w.-]+/[\w./-]+(?![^\s'"])""")
 _INHERITED_PATH = re.compile(r"(?<![^\s=:])(?:~|\.{0,2})/[A-Za-z.][a-z_.-]*\d*/[^\s:]*")
@@ -145,13 +172,8 @@ _IN_SOURCE = (
     rf"^[ \t]*[\w.-]{{0,60}}{_WORD}:[ \t]*[|>][+-]?\n[ \t]+((?:\S+\n[ \t]+(?=[^\s:]+$))*.+)",  # YAML's blocks
     rf"{_WORD}[ \t]*=[ \t]*\[([^\]]{{1,500}})\]",
     r"\btokens[ =]*\{\s*(\w+ *=[^}]{1,2000})\}",  # HCL
-    rf"{_WORD}(?:>|</name>\s*<value>)([^<>\s][^<>]*)</",
-    rf"""(?<![\w-])(?:-u|--user)(?:=|{_NEXT})["']?[a-z][^\s:{{]*:([^\s"']+)""",
-    rf"\b(?:mysql|mariadb){_OWN_FLAG}(?-i:p)(?![\"'],){_VALUE}",
-    rf"\b(?:(?:redis|valkey)-cli{_OWN_FLAG}a|mongo(?:sh)?\b{_OWN_FLAG}p){_NEXT}{_VALUE}",
     r"\bauth-pass \S+ (\S+)|user \S+ on [^>\n]{0,200}>(\S+)",  # Redis
     r"[?&](?:key|sig|signature|code)=([^\s&\"']+)",
-    _RANDOM_WORD,
     *_IN_TEXT,
 )
 _NO_SECRET = re.compile(
@@ -215,15 +237,16 @@ def list_build_ids(option: str) -> list[str]:
 
     They say which build was tested, so records must keep them, unless their context marks them as secret.
     """
-    in_paths = (word for path in _FILE_PATH.findall(option) for word in re.findall(_RANDOM_WORD, path))
+    in_paths = (word for path in _FILE_PATH.findall(option) for word in list_random_words(path))
     return [*_COMMIT.findall(option), *in_paths]
 
 
 def _find_source_spans(text: str, build_ids: Collection[str]) -> Iterator[Span]:
     for pattern in _IN_SOURCE:
-        for begin, end in _find_spans(text, pattern):
-            if pattern != _RANDOM_WORD or text[begin:end] not in build_ids:
-                yield begin, end
+        yield from _find_spans(text, pattern)
+    for begin, end in find_random_words(text):
+        if not any(one in text[begin:end] for one in build_ids):
+            yield begin, end
 
 
 def redact_source(text: str, build_ids: Collection[str] = ()) -> str:
@@ -254,6 +277,18 @@ def list_assigned_secrets(variables: Iterable[tuple[str, object]]) -> list[str]:
     return found
 
 
+def list_dotenv_secrets(text: str) -> list[str]:
+    """Return all values of a `.env` file, and the secrets within them, such as the password in a URL."""
+    assignment = (
+        r"""(?m)^[ \t]*(?:export[ \t]+)?[\w.-]+[ \t]*[=:][ \t]*(?:"((?:[^"\\]|\\.)*)"|'([^']*)'|(.*))"""
+    )
+    values = []
+    for double_quoted, single_quoted, bare in re.findall(assignment, text):
+        unescaped = re.sub(r"\\(.)", lambda one: "\n" if one[1] == "n" else one[1], double_quoted)
+        values += [double_quoted, unescaped, single_quoted, re.sub(r"\s+#.*", "", bare).strip()]
+    return [*filter(None, values), *list_secrets(text)]
+
+
 def list_inherited_secrets(environment: Mapping[str, str]) -> list[str]:
     """Return the secrets of a shell's environment. Commits and paths stay, because they name the build."""
     named = [value for name, value in environment.items() if re.search(rf"{_WORD}$", name, re.IGNORECASE)]
@@ -268,7 +303,7 @@ def _list_random_parts(value: str) -> list[str]:
     """Return a value if it is one random word, and the random words in it, such as the key in a URL."""
     rest = _COMMIT.sub(" ", re.sub(r"sha256:\w+", " ", _INHERITED_PATH.sub(" ", value)))
     whole = [value] if rest == value and not re.search(r"\s|://", value) else []
-    return re.findall(_RANDOM_WORD, rest, re.IGNORECASE) + [
+    return list_random_words(rest) + [
         word
         for word in (*whole, *re.findall(r"[\w+-]+", rest))
         if len(word) >= _RANDOM_LENGTH_MIN

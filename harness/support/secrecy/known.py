@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 from typing import Any, TypeVar
 
 import msgspec
 
 from splitbrain.harness.support.secrecy import context, spellings
 from splitbrain.harness.support.secrecy.context import HIDDEN, Span
+from splitbrain.harness.support.secrecy.random_words import find_random_words, list_random_words
 from splitbrain.harness.support.secrecy.search import TextSearch
 
 _Data = TypeVar("_Data")
@@ -33,6 +34,8 @@ class Secrets:
         """
         self.values: list[str] = []
         """The values that are hidden wherever they stand, in the order in which they were added."""
+        self.own_words: Container[str] = ()
+        """The random-looking words of the history's keys and values, which a proof needs."""
         self._public = "\n".join(public)
         self._seen: set[str] = set()
         self._search, self._searched = TextSearch(), 0
@@ -51,6 +54,10 @@ class Secrets:
                         self.values.append(part)
                     self._seen.add(part)
                 self._seen.add(value)
+
+    def add_random_words(self, text: str) -> None:
+        """Add the random-looking words of a program's output, so that no other text repeats them."""
+        self.add(word for word in list_random_words(text) if word not in self.own_words)
 
     def add_public(self, texts: Iterable[str]) -> None:
         """Add to the constructor's `public`, also for the values that are known already."""
@@ -90,9 +97,13 @@ class Secrets:
         )
 
     def hide_output(self, text: str) -> str:
-        """Hide the known values and those with a telling context, in a program's output. Line breaks stay."""
+        """Hide the known, marked and random-looking values in a program's output. Line breaks stay."""
         text = self.hide_values(text)
-        return context.replace_spans(text, context.find_marked_values(text), keeps_lines=True)
+        spans = [*context.find_marked_values(text)]
+        for begin, end in find_random_words(text):
+            if text[begin:end] not in self.own_words and not self._is_public(text[begin:end]):
+                spans.append((begin, end))
+        return context.replace_spans(text, spans, keeps_lines=True)
 
     def hide(self, text: str) -> str:
         """Hide the known values and those with a telling context, in the harness's own sentences."""

@@ -59,7 +59,7 @@ def test_a_report_is_judged_again_without_the_adapter_and_runs_nothing_of_a_stra
     said = capsys.readouterr().out
     assert said.startswith(f"{page}: invalid: set-full: Lost: ")
     assert not (folder / "imported").exists()
-    assert "class Store(Memory):" in page.read_text()
+    assert "class Store(Memory):" not in page.read_text()
 
 
 def test_a_stored_run_is_judged_where_its_adapter_is_gone(
