@@ -15,6 +15,7 @@ from numpy.typing import ArrayLike, NDArray
 
 from splitbrain.harness.history import INFO, OPEN, History, Op
 from splitbrain.harness.reading.report.formatting import format_operation, format_outcome
+from splitbrain.harness.support.terminal import make_lines_printable, make_printable
 
 ROWS_MAX = 120
 """If its clients need more rows than this, the timeline has one row per node."""
@@ -61,9 +62,9 @@ def encode_operations(history: History, rows: Sequence[int]) -> dict[str, Any]:
     for place, ((begun, ended), outcome) in enumerate(zip(history.pairs(), outcomes, strict=True)):
         invocations.append(begun)
         key = "" if begun.key is None else f" · key {str(begun.key)[:40]}"
-        texts.append(format_operation(begun, ended, outcome) + key)
+        texts.append(make_printable(format_operation(begun, ended, outcome) + key))
         if detail := (ended.error or ended.response) if ended else "no completion was recorded":
-            details[place] = str(detail)[:_DETAIL_LENGTH_MAX]
+            details[place] = make_lines_printable(str(detail)[:_DETAIL_LENGTH_MAX])
     return {
         # Differences compress better than absolute times.
         "since": _encode_column(np.diff(start, prepend=0)),
@@ -93,7 +94,10 @@ def _list_keys(invocation: Op) -> tuple[object, ...]:
 def _encode_facet(names: Iterable[tuple[object, ...]]) -> dict[str, Any]:
     numbers: dict[tuple[object, ...], int] = {}
     codes = [numbers.setdefault(one, len(numbers)) for one in names]
-    return {"codes": _encode_column(codes), "names": [[*map(str, one)] for one in numbers]}
+    return {
+        "codes": _encode_column(codes),
+        "names": [[make_printable(str(name)) for name in one] for one in numbers],
+    }
 
 
 def _encode_column(values: ArrayLike) -> dict[str, str]:

@@ -10,6 +10,7 @@ from splitbrain.harness.reading.report.evidence import list_operation_indices
 from splitbrain.harness.reading.report.expectations import is_unsupported
 from splitbrain.harness.reading.report.findings import OVERLAP, Finding, is_about_final_check
 from splitbrain.harness.reading.report.formatting import format_operation, format_value
+from splitbrain.harness.support.terminal import make_printable
 from splitbrain.harness.verdict import Evidence
 
 ROWS_MAX = 6
@@ -104,7 +105,7 @@ def _build_row(history: History, place: int, *, is_marked: bool) -> OperationRow
         begun.time / 1e9,
         ended.time / 1e9 if ended else None,
         begun.node or "",
-        text,
+        make_printable(text),
         _OUTCOMES.get(outcome, "unknown") + error,
         is_marked,
         response,

@@ -27,6 +27,8 @@ def get_cache_root() -> Path:
     )
     # Unlike that of `Path`, this function does not raise for a user without a home.
     default = Path(os.path.expanduser(caches), "splitbrain")
+    if default.parts[0] == "~":  # no directory can be created below this path, so nothing is cached
+        default = Path(os.devnull, "splitbrain")
     return Path(os.environ.get("NUMBA_CACHE_DIR") or default, "kernels")
 
 
