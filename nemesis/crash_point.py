@@ -22,6 +22,7 @@ from splitbrain.harness.systems import try_fetch_leader
 from splitbrain.harness.test import Environment, Package
 from splitbrain.harness.worlds import Cluster, InjectionError, SetupError
 from splitbrain.nemesis import targets
+from splitbrain.nemesis.durability import find_unreached_files
 from splitbrain.nemesis.effects import restart_nodes
 from splitbrain.nemesis.factory import build_package_of_kind
 from splitbrain.nemesis.node_faults import collect_losses
@@ -64,6 +65,8 @@ class CrashPointNemesis:
             return await self._stop_fault(environment)
         plan = await _draw_crash_plan(environment, operation.value)
         plan |= await targets.describe_nodes_without_disk_writes(environment, plan["nodes"])
+        if unreached := await find_unreached_files(environment, plan["nodes"]):
+            plan["unreached"] = unreached
         if plan["record"] == "any":  # so that the next flush is of a vote, and not of the leader's entries
             await self._kill_leader(environment, plan)
         for node in plan["nodes"]:

@@ -6,9 +6,10 @@ Rules
    A promise that permits only the loss of recent writes is such a promise.
 2. In an application, another service may hold that data. So a service may be stateless if it depends on
    another, or if a server behind the front end has written to its disk. A worker's files do not count.
-3. Logs, pid files and caches are written too, but seldom synced. So only a sync shows that the data is on the
-   disk, and only under load: a program may sync its identity or its configuration whenever it starts.
-   With `loses`, no sync is due until the node has had load for that long.
+3. Any file that a node writes under load may be its data, so a power cut must reach it. What a program writes
+   as it starts, such as its pid, does not count. A built-in adapter knows that its data is on the disk.
+4. A world that cannot see a node's other files asks for a sync of the disk under load instead. With `loses`,
+   none is due until the node has had load for that long.
 """
 
 from __future__ import annotations
@@ -21,11 +22,17 @@ from splitbrain.harness.faults.kinds import POWER
 from splitbrain.harness.faults.survival import Survival
 from splitbrain.harness.records.promises import Exemption, Promise
 from splitbrain.harness.test import Environment
-from splitbrain.harness.worlds.cluster import ClusterWithVisiblePorts, ClusterWithVisibleSyncs
+from splitbrain.harness.worlds.cluster import (
+    ClusterWithVisiblePorts,
+    ClusterWithVisibleSyncs,
+    ClusterWithVisibleWrites,
+)
 from splitbrain.harness.worlds.fast_loop import convert_real_to_loop_seconds
 from splitbrain.harness.worlds.services import SupervisingCluster
 
 _DiskTest = Callable[[str], Awaitable[bool]]
+
+_ADAPTERS_OF_USERS_PROGRAMS = ("splitbrain.harness.systems.described", "splitbrain.harness.systems.maelstrom")
 
 
 async def should_have_written(environment: Environment, node: str) -> bool:
@@ -33,10 +40,31 @@ async def should_have_written(environment: Environment, node: str) -> bool:
     return await _should_use_disk(environment, node, environment.cluster.has_written_to_disk)
 
 
+async def find_unreached_files(environment: Environment, nodes: Sequence[str]) -> dict[str, list[str]]:
+    """Return the files by node that a power cut should reach, and does not (rule 3)."""
+    cluster = environment.cluster
+    if not isinstance(cluster, ClusterWithVisibleWrites) or _is_built_in(environment):
+        return {}
+    found = {}
+    for node in nodes:
+        since = environment.serving_since.get(node)
+        if since is not None and _has_promised_durability(environment, node):
+            found[node] = [*await cluster.list_unreached_files(node, time.monotonic() - since)]
+    return {node: paths for node, paths in found.items() if paths}
+
+
+def _is_built_in(environment: Environment) -> bool:
+    """Return whether the adapter has chosen the program, as that of a system file has not."""
+    module = type(environment.system).__module__
+    return module.startswith("splitbrain.") and not module.startswith(_ADAPTERS_OF_USERS_PROGRAMS)
+
+
 async def find_whether_synced(environment: Environment, nodes: Sequence[str]) -> bool | None:
     """Return whether any of the nodes has synced under load, or None if none had to, or that is unknown."""
     cluster = environment.cluster
     if environment.data_promise is None or not isinstance(cluster, ClusterWithVisibleSyncs):
+        return None
+    if isinstance(cluster, ClusterWithVisibleWrites):
         return None
     has_synced = partial(_has_synced_under_load, environment, cluster)
     if any([await has_synced(node) for node in nodes]):

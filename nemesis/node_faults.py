@@ -19,7 +19,7 @@ from splitbrain.harness.worlds.cluster import (
     ClusterWithDiskLosses,
     ClusterWithSilentKills,
 )
-from splitbrain.nemesis.durability import find_whether_synced, should_have_written
+from splitbrain.nemesis.durability import find_unreached_files, find_whether_synced, should_have_written
 
 
 async def act_on_each(nodes: Sequence[str], action: Callable[[str], Awaitable[object]]) -> None:
@@ -47,6 +47,8 @@ async def _cut_power(environment: Environment, nodes: Sequence[str]) -> dict[str
         fields["unwritten"] = unwritten
     if (has_synced := await find_whether_synced(environment, nodes)) is not None:
         fields["has_synced"] = has_synced
+    if unreached := await find_unreached_files(environment, nodes):
+        fields["unreached"] = unreached
     running = [*filter(cluster.is_process_running, nodes)]
     await act_on_each(nodes, cluster.power_off)
     if isinstance(cluster, ClusterWithSilentKills):

@@ -15,13 +15,13 @@ VERDICTS = 7
 Format 2 names crashes as release 0.3.0 did. Format 3 has no excuses, and names failures in English.
 Format 4 has no `doubts` or findings in verdicts, and no `mismatch` in standings. Format 5 has no periods in
 exits, and no `start_line_name` in errors. Format 6 has no `hint`."""
-HISTORY = 7
+HISTORY = 8
 """history.jsonl. Each of its lines is an event, so test.json holds its version. Format 1 has no codes,
 and format 2 no responses, and no `fault_id`, which tells overlapping faults apart. Format 3 has no
 `ended_nodes`, `acts_like` or `failed` in faults, no `phase` or `overdue` in checks, and no `trickle`.
 Format 4 has `exits` only in the fault `terminate`. Format 5 has no function `control` of the nemesis, and no
 `is_deciding` in checks. Format 6 has no fault `silent-kill`, no `has_missed_data` or `has_synced` in
-power cuts, and no `leaders` in `script-end`."""
+power cuts, and no `leaders` in `script-end`. Format 7 has no `unreached` in power cuts."""
 TRACE = 1
 """protocol.jsonl. test.json holds its version too."""
 DIGEST = 4

@@ -75,7 +75,7 @@ from splitbrain.harness.run.recorder import Recorder, UnwritableHistory
 from splitbrain.harness.run.sampling import Sampler
 from splitbrain.harness.run.secret_sources import SecretCollector
 from splitbrain.harness.run.setup_errors import iter_latest_errors
-from splitbrain.harness.run.setup_record import write_setup_record
+from splitbrain.harness.run.setup_record import get_description, write_setup_record
 from splitbrain.harness.run.speed import accelerate_cluster, list_speed_problems
 from splitbrain.harness.run.startup import start_system
 from splitbrain.harness.run.turns import compute_longest_cycle_seconds
@@ -217,6 +217,7 @@ def configure_world(world: World, test: Test) -> None:
     if isinstance(world, WorldWithConstantSurroundings):
         world.has_short_homes = isinstance(test.system, DescribedSystem)
         world.client_words = test.options.client or ()
+        world.system_file = str(get_description(test).file or "") or None
     if test.options.roles.services and isinstance(world, WorldWithServices):
         world.services = test.options.roles.services
 

@@ -8,6 +8,7 @@ Rules
 1. The hint never changes the outcome, because a broken system can leave the same files.
 2. A failure that began after the first fault gets no `--share`: a need for a path shows from the start.
 3. The hint names a whole directory, because a program may create, replace or rename its entries.
+4. It never names the project or the home directory, which would give up the protection of the copy.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from splitbrain.harness.history import History
 from splitbrain.harness.reading.judge.timed_checks import CHECK_TIMEOUT, run_checker_with_timeout
 from splitbrain.harness.records.system_files import is_system_file
 from splitbrain.harness.store import KEPT, Results, TestRecord
+from splitbrain.harness.store.checkouts import find_root
 from splitbrain.harness.test import Checker
 from splitbrain.harness.worlds import World
 from splitbrain.harness.worlds.world import (
@@ -51,7 +53,8 @@ def find_share_hint(
         return ""
     errors = [one.error.message for one in results.problems if one.error]
     text = "\n".join([results.summary, *(one.message for one in results.problems), *errors])
-    if refused := _find_refused_path(text, world.read_only_paths):
+    refused = _find_refused_path(text, world.read_only_paths)
+    if refused and _is_safe_to_share(refused, record):
         share = ",".join(filter(None, [record.share, refused]))
         return f"the nodes have no writable copy of {refused}. To let them change it, use --share={share}"
     if not (entries := _get_entries(record, world)):
@@ -107,8 +110,6 @@ def _find_refused_path(text: str, read_only_paths: Sequence[str]) -> str | None:
         named = re.findall(r"""(?<![\w.])/[^\s'"`:,]+""", line)
         if os.strerror(errno.EOVERFLOW).lower() in line.lower() and named:  # its owner is another user
             return str(next(filter(os.path.exists, [named[-1], *Path(named[-1]).parents])))
-        if os.strerror(errno.EXDEV).lower() in line.lower():  # an overlay cannot rename a directory
-            return str(Path(named[0]).parent if named else Path.cwd())
         if re.search(r"(?i)read-?only", line):
             found = [path for path in read_only_paths if any(Path(one).is_relative_to(path) for one in named)]
             # SQLite's error names no file.
@@ -116,6 +117,15 @@ def _find_refused_path(text: str, read_only_paths: Sequence[str]) -> str | None:
             if found:
                 return found[0]
     return None
+
+
+def _is_safe_to_share(path: str, record: TestRecord) -> bool:
+    """Apply rule 4."""
+    protected = [Path.cwd(), Path(os.path.expanduser("~"))]
+    if is_system_file(record.system):
+        protected.append(Path(record.system).parent)
+    protected += [find_root(one.resolve()) for one in protected]
+    return not any(one.resolve().is_relative_to(Path(path).resolve()) for one in protected)
 
 
 def _get_entries(record: TestRecord, world: World) -> Sequence[PrivateEntry]:

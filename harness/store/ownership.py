@@ -62,9 +62,12 @@ NIGHT_FILES = (*_NIGHT_RECORDS, "lock")
 
 _WORLD_FILES = (
     *("clients.log", "compose.log", "docker.log", "netns.log", "ssh.log"),
-    *("hosts", "hosts-*", "isolation.txt", "options.json", "client-files"),
+    *("hosts", "hosts-*", "isolation.txt", "options.json", ".splitbrain-changes-*"),
 )
-"""The files in a run's `nodes`, besides the nodes' directories. A node may write any name in its own."""
+"""The files in a run's `nodes`, besides the nodes' directories. A node may write any name in its own.
+
+The `client-files` of release 0.8.0 are the user's: they are the only copy of what a client program wrote.
+"""
 
 _HEAD_BYTES = 256 << 10
 _STAMP = re.compile(r"[0-9]{8}T[0-9]{6}(-[0-9]+)?")

@@ -437,6 +437,15 @@ class ClusterWithDiskLosses(Protocol):
 
 
 @runtime_checkable
+class ClusterWithVisibleWrites(Protocol):
+    """A cluster that sees all files which its nodes write."""
+
+    async def list_unreached_files(self, node: str, seconds: float) -> Sequence[str]:
+        """Return some of the files outside `data` that the node has changed in the last real `seconds`."""
+        ...
+
+
+@runtime_checkable
 class ClusterWithVisibleSyncs(Protocol):
     """A cluster that sees when its nodes sync their disks."""
 

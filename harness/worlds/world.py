@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Literal, Protocol, TypeVar, runtime_checkable
@@ -151,6 +152,10 @@ class WorldWithNamedPaths(Protocol):
     """The words of the user's commands, and the values of the settings. Any of them may have a path."""
 
 
+ProbeIsolation = Callable[[], AbstractContextManager[Callable[[], None] | None]]
+"""A function whose result provides a `preexec_fn`, and cleans up after the process."""
+
+
 @runtime_checkable
 class WorldWithConstantSurroundings(Protocol):
     """A world that can show programs the same paths in every run. The harness sets its attributes first."""
@@ -158,10 +163,12 @@ class WorldWithConstantSurroundings(Protocol):
     has_short_homes: bool
     """Whether nodes work in the directory that `ClusterWithShortHomes` returns."""
     client_words: Sequence[str]
-    """The command of the client program, if there is one. It gets its own temporary directories."""
+    """The command of the client program, if there is one."""
+    system_file: str | None
+    """The path of the system file, if there is one. Its directory belongs to the user's project."""
 
-    def prepare_client_probe(self, command: Sequence[str]) -> Callable[[], None]:
-        """Return a `preexec_fn` that isolates a client program outside a cluster. Raises SetupError."""
+    def prepare_client_probe(self, command: Sequence[str]) -> ProbeIsolation:
+        """Return what isolates a client program outside a cluster. Raises SetupError."""
         ...
 
 

@@ -15,6 +15,7 @@ from splitbrain.harness.store.upgrade.images import fill_working_directories
 from splitbrain.harness.systems.etcd.adapter import Etcd
 from splitbrain.harness.systems.proconsul.adapter import Proconsul
 from splitbrain.harness.test import Environment
+from splitbrain.harness.worlds.netns.cluster import Netns
 from splitbrain.nemesis.durability import find_whether_synced, should_have_written
 from tests.support import forgetful_store, pushed_jobs
 from tests.support.commands import get_only_run, run_test
@@ -67,21 +68,22 @@ def test_a_power_cut_misses_a_durable_store_whose_files_are_elsewhere(tmp_path, 
     [
         ("/tmp power", ".", "", "unknown"),
         ("/tmp power", ".", 'promises.invariant = { unless = "power cut" }', "valid"),
-        (".", "/tmp", "", "valid"),
+        (".", ".", "", "valid"),
+        (".", "/tmp", "", "unknown"),
         (". power", "/tmp", "", "invalid"),
     ],
 )
 def test_a_log_on_the_disk_does_not_cover_for_data_elsewhere(tmp_path, data, others, promise, outcome):
     require_fuse()
     (tmp_path / "start.sh").write_text(f"""
-echo $$ >{others}/app.pid; sync {others}/app.pid
-while sleep 0.1; do date; done >>{others}/app.log &
+echo $$ >/tmp/app.pid
+while sleep 0.1; do date; sync {others}/app.log; done >>{others}/app.log &
 exec {STORE} {data}
 """)
     cuts = "power[start=1.5 duration=0.3 times=2 every=2]"
     found = run_file(tmp_path, f'command = "sh {{here}}/start.sh"{TRAFFIC}{promise}', cuts, seconds=6)
     assert found["outcome"] == outcome, found["summary"]
-    assert ("Nothing on the disk of n1 was synced" in str(found["verdicts"])) == (outcome == "unknown")
+    assert ("did not reach what was written to /tmp/" in str(found["verdicts"])) == (outcome == "unknown")
 
 
 @pytest.mark.parametrize(
@@ -117,6 +119,32 @@ exec {STORE} .
     text = f'prepare = "install {{here}}/start.sh server"\ncommand = "./server"\n{user}{TRAFFIC}'
     found = run_file(tmp_path, text, CUT)
     assert found["outcome"] == "valid", found["summary"]
+
+
+def test_the_files_outside_the_disk_are_listed_for_the_node_that_may_have_written_them(tmp_path, monkeypatch):
+    for name in ("project/db", "shared", "nodes"):
+        (tmp_path / name).mkdir(parents=True)
+    monkeypatch.chdir(project := tmp_path / "project")
+    writes = f"""for one in data/x state /tmp/x /var/lib/shelf {project}/db/x {tmp_path}/shared/x
+        do echo >$one; done; echo output"""
+
+    async def main():
+        (world := Netns()).options["share"] = str(tmp_path / "shared")
+        cluster = await world.open(["n1", "n2"], tmp_path / "nodes")
+        try:
+            await cluster.run("n1", ["touch", "/tmp/early.pid"], 60)
+            await asyncio.sleep(0.05)
+            since = time.monotonic() - 0.02  # the times of files are coarse
+            (project / "db/of-the-test").touch()
+            await cluster.start("n2", ["sh", "-c", f"exec >{project}/n2.log; : >data/up; exec sleep 60"], {})
+            await cluster.run("n2", ["sh", "-c", "until test -e data/up; do sleep 0.01; done"], 60)
+            await cluster.run("n1", ["sh", "-c", writes], 60)
+            return await cluster.list_unreached_files("n1", time.monotonic() - since)
+        finally:
+            await cluster.close()
+
+    expected = {"../state", "/tmp/x", f"{project}/db/x", f"{tmp_path}/shared/x"}
+    assert {*asyncio.run(main())} - {"/var/lib/shelf"} == expected  # only root may write there
 
 
 def ask(node, promise, system=None, roles=None, written=()):

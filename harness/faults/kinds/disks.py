@@ -109,6 +109,7 @@ def _choose_disk(record: DiskRecord) -> FaultKind:
 
 class CrashPointRecord(FaultRecord, frozen=True, kw_only=True):
     FROM_STOP = frozenset({"fell", "fell_after", "killed_peers", LOSSES})
+    OBSERVED = FaultRecord.OBSERVED | {"unreached"}
 
     step: str | None = None
     record: str | None = None
@@ -128,6 +129,8 @@ class CrashPointRecord(FaultRecord, frozen=True, kw_only=True):
     killed_peers: Nodes | None = None
     """The nodes that were killed before those restarted, because they may have had a copy of the record."""
     losses: dict[str, DiskLoss] = msgspec.field(default_factory=dict)
+    unreached: dict[str, list[str]] = msgspec.field(default_factory=dict)
+    """Some of the files that each node had written under load outside its disk."""
 
     @property
     def has_taken_effect(self) -> bool:

@@ -54,7 +54,7 @@ class SilentKillRecord(FaultRecord, frozen=True, kw_only=True):
 
 
 class PowerRecord(SilentKillRecord, frozen=True, kw_only=True):
-    OBSERVED = SilentKillRecord.OBSERVED | {LOSSES, "has_missed_data", "has_synced"}
+    OBSERVED = SilentKillRecord.OBSERVED | {LOSSES, "has_missed_data", "has_synced", "unreached"}
 
     losses: dict[str, DiskLoss] = msgspec.field(default_factory=dict)
     """What the cut discarded on each node, if the world could tell."""
@@ -62,6 +62,8 @@ class PowerRecord(SilentKillRecord, frozen=True, kw_only=True):
     """Whether its nodes promise to keep data, although none of them had written to its disk."""
     has_synced: bool | None = None
     """Whether any of its nodes had synced its disk under load. None if none had to, or if that is unknown."""
+    unreached: dict[str, list[str]] = msgspec.field(default_factory=dict)
+    """Some of the files that each node had written under load outside its disk."""
     kept_disks: bool = False
     """Whether it was only a silent kill. Releases up to 0.7.0 called that a power cut too."""
 

@@ -19,6 +19,7 @@ from collections.abc import Mapping, Sequence
 import msgspec
 
 from splitbrain.harness.errors import ErrorCode
+from splitbrain.harness.faults.kinds.disks import CrashPointRecord
 from splitbrain.harness.faults.kinds.processes import PowerRecord
 from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import History
@@ -92,6 +93,9 @@ class TimingSensitiveChecker:
             return verdict
         excuses = [*verdict.details.get(EXCUSED_BY, ()), "speed"]
         return msgspec.structs.replace(verdict, details={**verdict.details, EXCUSED_BY: excuses})
+
+
+_PATHS_SHOWN = 5
 
 
 def is_precaution(problem: ProblemRecord) -> bool:
@@ -229,6 +233,24 @@ def _list_excusing_problem_kinds(verdict: Verdict) -> Sequence[str]:
         if "crowded" in excuses or verdict.outcome == "liveness"
         else excuses
     )
+
+
+def doubt_unreached_files(history: History) -> Verdict | None:
+    """Return a doubt if a node that promises durability had written files which its power cut spared."""
+    records = (one.record for one in list_injected_faults(history))
+    cuts = [one for one in records if isinstance(one, PowerRecord | CrashPointRecord)]
+    nodes = sorted({node for cut in cuts for node in cut.unreached})
+    paths = sorted({path for cut in cuts for some in cut.unreached.values() for path in some})
+    if not paths:
+        return None
+    shown = ", ".join(paths[:_PATHS_SHOWN]) + (" and more" if paths[_PATHS_SHOWN:] else "")
+    summary = (
+        f"The power cuts of {', '.join(nodes)} did not reach what was written to {shown}, so they tested no "
+        "durability of it. Keep all files that change under load in the working directory, `{data}` (in an "
+        "adapter: `cluster.get_home_directory(node)/data`), and logs there or on the standard output. If the "
+        'system does not promise durability, declare `unless = "power cut"`.'
+    )
+    return Verdict(checker="durability", valid="unknown", outcome="test", summary=summary)
 
 
 def doubt_unsynced_disks(history: History) -> Verdict | None:

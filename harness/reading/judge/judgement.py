@@ -75,8 +75,9 @@ def judge_run(
         verdicts = [doubts.downgrade_unreliable_verdict(one, [doubts.SATURATION]) for one in verdicts]
         decision = decide(verdicts, [*problems, doubts.SATURATION], safety_only)
     # A failure shows that the cuts did reach the data, and its kept entry would not excuse this doubt.
-    if decision.outcome in KEPT and (unsynced := doubts.doubt_unsynced_disks(history)):
-        decision = decide([*verdicts, unsynced], problems, safety_only)
+    untested = doubts.doubt_unreached_files(history) or doubts.doubt_unsynced_disks(history)
+    if decision.outcome in KEPT and untested:
+        decision = decide([*verdicts, untested], problems, safety_only)
     # Findings come after the decision, because they are no evidence for a pass.
     decision.verdicts.extend(
         [*restarts.report_early_starts(tolerated, problems), *third_party.report_findings(problems)]

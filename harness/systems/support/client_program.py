@@ -34,7 +34,7 @@ import time
 import typing
 import warnings
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from functools import cache
 from typing import Any
 
@@ -45,6 +45,7 @@ from splitbrain.harness.systems.lifecycle import ManagingObjects
 from splitbrain.harness.systems.publishing import Publishing
 from splitbrain.harness.worlds import ClientError, Cluster, SetupError
 from splitbrain.harness.worlds.guarded import start_guarded
+from splitbrain.harness.worlds.world import ProbeIsolation
 
 GREETING_SECONDS = 20.0
 SILENCE_SECONDS = 10.0
@@ -169,24 +170,25 @@ def _describe_silence(seconds: float) -> str:
 
 @cache
 def find_program_problem(
-    command: tuple[str, ...], called: tuple[str, ...] = (), isolate: Callable[[], None] | None = None
+    command: tuple[str, ...], called: tuple[str, ...] = (), isolate: ProbeIsolation = nullcontext
 ) -> str | None:
     """Start the program on this machine, and return why its greeting is wrong, or None.
 
-    It gets no request. `called` has the functions that a system file calls by name. `isolate` is called in
-    the new process, before the program starts.
+    It gets no request. `called` has the functions that a system file calls by name. `isolate` yields the
+    process's `preexec_fn`.
     """
     name, timeout = _describe_program(command), limits.get_setup_timeout(GREETING_SECONDS)
     try:
         with (
             tempfile.TemporaryFile() as errors,
+            isolate() as enter_isolation,
             start_guarded(
                 command,
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=errors,
                 bufsize=0,
-                preexec_fn=isolate,
+                preexec_fn=enter_isolation,
             ) as process,
         ):
             assert process.stdout is not None

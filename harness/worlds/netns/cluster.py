@@ -13,8 +13,8 @@ Rules
    the user who runs the harness.
 4. After a cut heals, an established TCP connection resumes at the kernel's next retransmission, which may
    take up to twice as long as the cut lasted. Recovery bounds must allow for that, as on any network.
-5. Clients have a copy too, from which their output is kept (`netns.client_files`). A client program also has
-   its own temporary directories. In a run without one, clients and load scripts use those of their copy.
+5. Clients are the user's test code, so they have the machine's own files. They reach none of its sockets
+   (`netns.machine_sockets`).
 """
 
 from __future__ import annotations
@@ -33,7 +33,6 @@ from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import suppress
 from functools import cache
 from glob import glob
-from itertools import chain, repeat
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 from weakref import WeakSet
@@ -42,6 +41,7 @@ from splitbrain import ROOT
 from splitbrain.harness import limits
 from splitbrain.harness.faults.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.records.node_files import FIXED_HOMES_PATH
+from splitbrain.harness.store.checkouts import find_root, is_common_directory
 from splitbrain.harness.support import remedies
 from splitbrain.harness.worlds import (
     CommandResult,
@@ -61,8 +61,9 @@ from splitbrain.harness.worlds.capabilities import (
 )
 from splitbrain.harness.worlds.disk.change_trap import ChangePattern
 from splitbrain.harness.worlds.links.reset import RESET_CAPABILITIES
-from splitbrain.harness.worlds.netns import client_files, temporary
+from splitbrain.harness.worlds.netns import temporary
 from splitbrain.harness.worlds.netns.addresses import NETWORKS, AddressBook
+from splitbrain.harness.worlds.netns.changes_directory import ChangesDirectory
 from splitbrain.harness.worlds.netns.hub_server import ForkedHub, HubServer
 from splitbrain.harness.worlds.netns.published import PublishedDirectory
 from splitbrain.harness.worlds.node.plug import SILENT_KILL_STEPS
@@ -81,7 +82,7 @@ from splitbrain.harness.worlds.real.disk_faults import (
 )
 from splitbrain.harness.worlds.real.goroutine_holds import GoroutineHolds
 from splitbrain.harness.worlds.resources import RESOURCE_CAPABILITIES
-from splitbrain.harness.worlds.world import AMONG_NODES, WITHIN_RUN, PrivateEntry
+from splitbrain.harness.worlds.world import AMONG_NODES, WITHIN_RUN, PrivateEntry, ProbeIsolation
 
 _Result = TypeVar("_Result")
 
@@ -101,7 +102,6 @@ _PROBE_SECONDS = 60.0
 _END_TIMEOUT_SECONDS = 30.0
 _LISTING_TIMEOUT_SECONDS = 5.0
 _LOG = "netns.log"
-_CLIENT_PROGRAM = "the client program"
 
 _hub_server: HubServer | None = None
 
@@ -125,6 +125,7 @@ class Netns:
         self.tell: Callable[[str], None] = lambda line: None
         self.user_words: Sequence[str] = ()
         self.client_words: Sequence[str] = ()
+        self.system_file: str | None = None
         self.has_short_homes = False
         self.has_unique_addresses = False
         """Whether a cluster's addresses must differ from those of this process's other open clusters."""
@@ -191,13 +192,24 @@ class Netns:
         found = filter(os.path.isdir, {*paths, *map(os.path.dirname, paths), os.curdir})
         return sorted(map(os.path.abspath, found))
 
-    def prepare_client_probe(self, command: Sequence[str]) -> Callable[[], None]:
+    def _list_projects(self) -> list[str]:
+        """Return the tops of the working directory's project and the system file's."""
+        directories = [Path.cwd()]
+        if self.system_file:
+            directories.append(Path(self.system_file).resolve().parent)
+        tops = {find_root(one) for one in directories}
+        if not self.user_words:  # no built-in system writes in splitbrain's own checkout
+            tops.discard(ROOT.resolve())
+        tops = {one for one in tops if not is_common_directory(one)}
+        return sorted(str(one) for one in tops if tops.isdisjoint(one.parents))
+
+    def prepare_client_probe(self, command: Sequence[str]) -> ProbeIsolation:
         from splitbrain.harness.worlds.netns.isolation import Isolation  # Windows lacks its imports
 
         quiet = Netns()  # the run reports what it shares
         quiet.options = self.options
         opened, shared, _ = quiet._plan_sharing()
-        return Isolation(frozenset(opened), frozenset(shared))
+        return Isolation(frozenset(opened), frozenset(shared), frozenset(self._list_projects()))
 
     def find_setup_problem(self) -> str | None:
         """Return why this machine cannot run the `netns` world and how to fix that, or None if it can.
@@ -264,7 +276,7 @@ class Netns:
         # It fills these when it closes.
         self.private_entries, self.read_only_paths = cluster._private_entries, cluster._read_only_paths
         cluster._has_fixed_homes, cluster._short_homes = has_fixed_homes, short_homes
-        cluster._has_client_program = bool(self.client_words)
+        cluster._projects = self._list_projects()
         try:
             await cluster._boot(self.services)
             for node in cluster._hosts if DISK_JOURNAL in self.needed else ():
@@ -409,12 +421,17 @@ class NetnsCluster(GoroutineHolds, CallWatching):
         self._has_fixed_homes = False
         self._short_homes: str | None = None
         """The directory in which the nodes see their homes, unless that is the run's."""
-        self._has_client_program = False
+        self._projects: Sequence[str] = ()
+        self._changes: ChangesDirectory | None = None
+        self._space_error: str | None = None
         self.first_wipe_ns: int | None = None
         """When a disk was first wiped or swapped, on the machine's monotonic clock."""
 
     async def _boot(self, services: Mapping[str, Sequence[str]]) -> None:
-        pairs = [socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET) for _ in (None, *self.nodes)]
+        try:
+            pairs = [socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET) for _ in (None, *self.nodes)]
+        except OSError as error:
+            raise SetupError(f"the netns world cannot be made: {error.strerror}; see `ulimit -n`") from error
         (hub, *hosts), inner = zip(*pairs, strict=True)
         self._hub = ControlChannel(hub, "the hub of the netns world", lambda notice: None, lambda: None)
         self._hosts = {
@@ -429,6 +446,7 @@ class NetnsCluster(GoroutineHolds, CallWatching):
             self._address_book.create_file(services)
             for path in (path for path, is_published in self._common.items() if is_published):
                 self._published[path] = PublishedDirectory(path, _build_hub_environment())
+            self._changes = ChangesDirectory(self._directory)
             self._helper = self._start_hub_process(fds)
         except OSError as error:
             raise SetupError(f"the netns world cannot be made in {self._directory}: {error}") from error
@@ -451,14 +469,22 @@ class NetnsCluster(GoroutineHolds, CallWatching):
             for node, fd in zip(self.nodes, fds[1:], strict=True)
         ]
         opened = [*self._opened, str(self._directory), *filter(None, common.values())]
-        specs[0] |= {"opened": opened, "named": self._named}
+        specs[0] |= {
+            "opened": opened,
+            "named": self._named,
+            "user_opened": self._opened,
+            "projects": self._projects,
+            "changes": self._changes.path,
+        }
         try:
-            await self._hub.request(
+            space_error = await self._hub.send_request_for_result(
                 {"op": "boot", "parent": os.getpid(), "nodes": specs, "hosts": str(names)}
             )
         except InjectionError as error:
             log = (self._directory / _LOG).read_text(errors="replace")
             raise SetupError(_format_unsupported_message(f"{error}\n{log}")) from error
+        if space_error:
+            raise SetupError(space_error)
 
     def _start_hub_process(self, fds: Sequence[int]) -> subprocess.Popen[bytes] | ForkedHub:
         with open(self._directory / _LOG, "ab") as log:
@@ -559,6 +585,12 @@ class NetnsCluster(GoroutineHolds, CallWatching):
         )
         return used_ns, is_busy
 
+    async def list_unreached_files(self, node: str, seconds: float) -> Sequence[str]:
+        since_ns = time.time_ns() - round(seconds * 1e9)
+        request = {"op": "unreached", "at": self._index[node], "since": since_ns}
+        paths: list[str] = await self._get_hub().send_request_for_result(request)
+        return paths
+
     async def read(self, node: str, name: str) -> bytes:
         return self._resolve_name(node, name).read_bytes()
 
@@ -648,7 +680,7 @@ class NetnsCluster(GoroutineHolds, CallWatching):
 
     def _list_shared_with_clients(self) -> list[str]:
         """Apply rule 5. The directory with the homes must be private, so its entries are shared singly."""
-        shared = [] if self._has_client_program else [*temporary.list_temporary_directories()]
+        shared = [*temporary.list_temporary_directories()]
         if (directory := os.path.dirname(self._short_homes or "")) in shared:
             shared.remove(directory)
             shared += glob(f"{directory}/*", include_hidden=True)
@@ -657,9 +689,9 @@ class NetnsCluster(GoroutineHolds, CallWatching):
     async def _collect_private_entries(self) -> None:
         async with asyncio.timeout(_LISTING_TIMEOUT_SECONDS):
             read_only, *listings = await self._get_hub().send_request_for_result({"op": "private entries"})
+            self._space_error = await self._get_hub().send_request_for_result({"op": "space"})
         self._read_only_paths += read_only
-        clients = repeat(_CLIENT_PROGRAM) if self._has_client_program else ()
-        for node, rows in zip(chain(self._hosts, clients), listings, strict=False):
+        for node, rows in zip(self._hosts, listings, strict=False):
             for path, kind, was_read in rows:
                 directory = max(filter(Path(path).is_relative_to, temporary.list_temporary_directories()))
                 top = os.path.join(directory, Path(path).relative_to(directory).parts[0])
@@ -683,6 +715,12 @@ class NetnsCluster(GoroutineHolds, CallWatching):
                 published, self._published = self._published, {}
                 for one in published.values():
                     one.close()
+                changes, self._changes = self._changes, None
+                if changes is not None:
+                    changes.close()
+        space_error, self._space_error = self._space_error, None
+        if space_error:
+            raise SetupError(space_error)
         if contested := sorted(path for one in published.values() for path in one.contested):
             raise SetupError(
                 f"another run had {contested[0]} too, so clients may have reached its nodes. Give each run "
@@ -703,11 +741,6 @@ class NetnsCluster(GoroutineHolds, CallWatching):
             # Once the helper has exited, the kernel has killed everything in the world's pid namespace.
             await _await_exit(self._helper)
             self._helper = None
-            if (rewritten := self._directory / client_files.REWRITTEN).exists():
-                self._tell(
-                    f"the clients changed existing files, whose new versions are in {rewritten}; "
-                    "to change the files themselves, name them with --share"
-                )
         # The kernel may remove a node's interface before its connections have sent their last segments.
         for stream in self._transports:
             stream.abort()

@@ -24,29 +24,32 @@ Requests are JSON, as in `node.init`. The first one creates the world:
     {"op": "boot", "parent": pid, "nodes": [{"name": "n1", "directory": path, "address": a, "fd": fd}, ...],
      "hosts": path of the file to mount over /etc/hosts}
     {"op": "refresh"}                         show the machine's new files to the next process
-    {"op": "private entries"}                 returns the read-only paths, `netns.private_entries` of each
-                                              node, and then of each client host in the hub's network
+    {"op": "private entries"}                 returns the read-only paths, and each `netns.private_entries`
+    {"op": "space"}                           returns an error's message if the nodes' copy has no room left
+    {"op": "unreached", "at": node, "since": nanoseconds}        returns the paths of `netns.unreached`
     {"op": "socket"}                          returns a TCP socket in the hub's network
     {"op": "cut", "links": [[0, 1], ...]}     drop packets from node 0 to node 1, and heal other links
     {"op": "dropped"}                         returns the cut's count of packets, except for its "probe ports"
     {"op": "shape", "shapes": [[{...}, [[0, 1], ...]], ...]}     shape these links, and unshape others
     {"op": "watch", "names": [...]}           watch calls; client hosts then get a port on the bridge
     {"op": "calls", "step": ...}              a request to `links.call_watcher`
-    {"op": "clients", "at": node or null, "argv": [...], "env": {...}, "shared": more than the nodes share}
+    {"op": "clients", "at": node or null, "argv": [...], "env": {...}, "shared": the real temporary paths}
         + two file descriptors: start a client host in the node's network, or in the hub's. The first
         is its socket to the harness, which becomes descriptor 3. The second receives its output.
 
-`links.bridge` implements cuts and shapes, and `netns.resolver` the hub's name server. The hub has the
-machine's files, whereas its nodes and client hosts have a copy (`netns.file_copy`).
+`links.bridge` implements cuts and shapes, and `netns.resolver` the hub's name server. The hub and the
+client hosts have the machine's files, whereas the nodes have a copy (`netns.file_copy`).
 """
 
 from __future__ import annotations
 
 import json
 import os
+import select
 import signal
 import socket
 import sys
+import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -54,10 +57,12 @@ from typing import TYPE_CHECKING, NamedTuple, NoReturn, NotRequired, TypedDict
 
 from splitbrain.harness.support import remedies
 from splitbrain.harness.worlds import linux
-from splitbrain.harness.worlds.netns import client_files, resolver
-from splitbrain.harness.worlds.netns.file_copy import FileCopy, Layer, list_bound_sockets
+from splitbrain.harness.worlds.netns import resolver
+from splitbrain.harness.worlds.netns.file_copy import FULL_DISK_ERRORS, FileCopy, describe_full_disk
+from splitbrain.harness.worlds.netns.machine_sockets import cover_sockets, list_bound_sockets
 from splitbrain.harness.worlds.netns.private_entries import list_private_entries
-from splitbrain.harness.worlds.netns.temporary import TemporaryDirectories
+from splitbrain.harness.worlds.netns.temporary import TemporaryDirectories, list_temporary_directories
+from splitbrain.harness.worlds.netns.unreached import list_unreached_files
 from splitbrain.harness.worlds.node import init
 from splitbrain.harness.worlds.node.plug import NetworkPlug
 
@@ -72,6 +77,10 @@ _CLIENTS = 252
 """The number of the last possible node, whose place the clients take if their calls are watched."""
 PREFIX_LENGTH = 24
 
+_FOLLOW_SECONDS_MIN = 0.02
+_FOLLOW_LOAD = 0.01
+"""The share of its time that the hub spends on following the machine's files while no request comes."""
+
 
 class NodeSpec(TypedDict):
     """The description of one node to create, which the harness sends to the hub."""
@@ -84,9 +93,15 @@ class NodeSpec(TypedDict):
     disk: bool
     """Whether the node supports disk and power faults."""
     opened: NotRequired[Sequence[str]]
-    """The paths at which the node has the machine's own files. Only the first has this, and `named`."""
+    """The paths at which the node has the machine's own files. Only the first has this, and the next four."""
     named: NotRequired[Sequence[str]]
     """Paths at which it probably writes."""
+    user_opened: NotRequired[Sequence[str]]
+    """The part of `opened` that `--share` names."""
+    projects: NotRequired[Sequence[str]]
+    """The directories of which `netns.project_copy` copies a part."""
+    changes: NotRequired[str]
+    """The path of the run's `ChangesDirectory`."""
     shared: NotRequired[Sequence[str]]
     """The temporary directories, and their entries, that it takes from the run's copy of the files."""
     common: NotRequired[Mapping[str, str | None]]
@@ -102,6 +117,10 @@ class UnsupportedError(Exception):
 
     The first line of the message is the cause, and the others are the remedy.
     """
+
+
+class _FullDiskError(Exception):
+    """An error raised when the disk has no room for the nodes' copy of the files."""
 
 
 def main() -> None:
@@ -122,6 +141,9 @@ def boot_and_serve(control: socket.socket, parent: int, nodes: Sequence[NodeSpec
         hub = create_nodes_and_hub(parent, nodes, hosts)
     except UnsupportedError as error:
         control.send(json.dumps({"error": str(error)}).encode())
+        sys.exit(1)
+    except _FullDiskError:
+        control.send(json.dumps({"told": describe_full_disk(nodes[0]["changes"])}).encode())
         sys.exit(1)
     control.send(b'{"ok": true}')
     hub.serve(control)
@@ -197,12 +219,22 @@ def create_nodes_and_hub(parent: int, nodes: Sequence[NodeSpec], hosts: str | No
     with _convert_os_errors("mount /proc for a pid namespace"):
         linux.mount("none", "/", None, linux.MS_REC | linux.MS_PRIVATE)
         linux.mount("proc", "/proc", "proc")
-    with _convert_os_errors("mount a private copy of the machine's files"):
-        files = FileCopy(nodes[0].get("opened", ()), nodes[0].get("named", ()), sockets)
-    hub = Hub(nodes, files, hosts)
+    hub = Hub(nodes, _copy_files(nodes[0], sockets), hosts)
     if hosts is not None:
         _start_name_server(Path(hosts), hub.address)
     return hub
+
+
+def _copy_files(node: NodeSpec, sockets: Sequence[str]) -> FileCopy:
+    opened = node.get("opened", ())
+    named = node.get("named", ())
+    with _convert_os_errors("mount a private copy of the machine's files"):
+        try:
+            return FileCopy(opened, named, sockets, node.get("changes"), node.get("projects", ()))
+        except OSError as error:
+            if error.errno in FULL_DISK_ERRORS and "changes" in node:
+                raise _FullDiskError from error
+            raise
 
 
 def _make_address(node: NodeSpec, number: int) -> str:
@@ -210,13 +242,11 @@ def _make_address(node: NodeSpec, number: int) -> str:
     return f"{node['address'].rpartition('.')[0]}.{number}"
 
 
-def _mount_host_names(files: Layer, hosts: str | None, name_server: str) -> None:
-    with files.visit():
-        if hosts is not None and os.path.exists("/etc/hosts"):
-            with _convert_os_errors("mount a file of host names"):
-                linux.mount(hosts, "/etc/hosts", None, linux.MS_BIND)
-        with _convert_os_errors("mount a resolver configuration"):
-            resolver.mount_configuration(name_server)
+def _mount_host_names(hosts: str | None, name_server: str) -> None:
+    """Raises OSError."""
+    if hosts is not None and os.path.exists("/etc/hosts"):
+        linux.mount(hosts, "/etc/hosts", None, linux.MS_BIND)
+    resolver.mount_configuration(name_server)
 
 
 def _start_name_server(hosts: Path, address: str) -> None:
@@ -334,7 +364,7 @@ def _has_propagating_disks(node: NodeSpec) -> bool:
     return node["disk"] and node.get("home") not in (None, node["directory"])
 
 
-def _enter_files(files: Layer, node: NodeSpec) -> None:
+def _enter_files(files: FileCopy, node: NodeSpec) -> None:
     """Make `files` the root of the calling process's new mount namespace."""
     if _has_propagating_disks(node):
         homes = os.path.realpath(os.path.dirname(node["directory"]))
@@ -343,7 +373,7 @@ def _enter_files(files: Layer, node: NodeSpec) -> None:
     files.enter()
 
 
-def _fork_node(node: NodeSpec, files: Layer, temporary: TemporaryDirectories) -> tuple[int, int]:
+def _fork_node(node: NodeSpec, files: FileCopy, temporary: TemporaryDirectories) -> tuple[int, int]:
     """Fork the node's init process, and return its pid and the read end of a pipe.
 
     The init writes JSON to the pipe: null when it is ready, or [errno, message] if it failed.
@@ -470,19 +500,20 @@ class Hub:
 
     def __init__(self, nodes: Sequence[NodeSpec], files: FileCopy, hosts: str | None) -> None:
         self._first_node, self._files, self._hosts_file = nodes[0], files, hosts
-        self._client_files: Layer | None = None
+        self._homes = [node["directory"] for node in nodes]
         self.address = _make_address(nodes[0], _HUB)
-        _mount_host_names(files, hosts, self.address)
+        with _convert_os_errors("mount the host names and a resolver configuration"), files.visit():
+            _mount_host_names(hosts, self.address)
         with _convert_os_errors("mount a temporary directory for the nodes"):
             if _has_propagating_disks(nodes[0]):
                 real = os.path.dirname(nodes[0]["directory"])
                 linux.mount(real, real, None, linux.MS_BIND | linux.MS_REC)
                 linux.mount("none", real, None, linux.MS_SHARED)
             with files.visit():
-                self._temporary = TemporaryDirectories(nodes[0].get("shared", ()), nodes[0].get("common", {}))
-        started = [_fork_node(node, files, self._temporary) for node in nodes]
+                temporary = TemporaryDirectories(nodes[0].get("shared", ()), nodes[0].get("common", {}))
+        started = [_fork_node(node, files, temporary) for node in nodes]
         self._pids = [pid for pid, _ in started]
-        """The nodes' inits, and then the parents of the client hosts in the hub's network."""
+        """The nodes' inits."""
         for _, ready_read in started:
             with _convert_os_errors("make the namespaces of a node"):
                 if error := json.loads(os.read(ready_read, 4096)):
@@ -492,6 +523,7 @@ class Hub:
         self.bridge = _install_bridge_rules(len(nodes))
         self._networks = [f"/proc/{pid}/ns/net" for pid, _ in started]
         self._client_network = "/proc/self/ns/net"
+        self._next_follow = time.monotonic() + _FOLLOW_SECONDS_MIN
 
     def _watch_calls(self, names: Sequence[str]) -> None:
         """Begin to watch calls. Clients get their own network, because the switch sees only bridge ports."""
@@ -509,21 +541,26 @@ class Hub:
         self._client_network = f"/proc/{pid}/ns/net"
         self.bridge.watch_calls(names, [BridgePort(_format_port_name(_CLIENTS), _make_mac_address(_CLIENTS))])
 
-    def _refresh_files(self) -> None:
-        self._files.refresh()
-        if self._client_files is not None:
-            self._client_files.refresh()
+    def _list_unreached_files(self, number: int, since_ns: int) -> list[str]:
+        pid = self._pids[number]
+        others = [one for one in self._pids if one != pid]
+        shared = [*map(os.path.realpath, self._first_node.get("user_opened", ()))]
+        return list_unreached_files(self._files, shared, self._homes[number], pid, others, since_ns)
 
-    def _keep_client_files(self) -> None:
-        if self._client_files is None:
-            return
-        self._refresh_files()
-        for pid in self._pids[len(self._networks) :]:
-            with suppress(OSError):  # the wait ends with ECHILD, because SIGCHLD is ignored
-                os.kill(pid, signal.SIGUSR1)
-                os.waitpid(pid, 0)
-        rewritten = Path(self._first_node["directory"]).with_name(client_files.REWRITTEN)
-        client_files.export(self._client_files.changes, rewritten)
+    def _enter_client_files(self, real: Sequence[str]) -> None:
+        """Give the calling process the machine's files without its sockets, and the run's host names.
+
+        `real` has the temporary directories, or their entries, that get no private cover.
+        """
+        node, working = self._first_node, os.getcwd()
+        linux.unshare(linux.CLONE_NEWNS)
+        searched = {*list_temporary_directories(), *node.get("projects", ()), working}
+        cover_sockets(self._files.sockets, searched, self._files.shared)
+        _mount_host_names(self._hosts_file, self.address)
+        common = {path: self._files.root + path for path in node.get("common", ())}
+        TemporaryDirectories([*node.get("shared", ()), *real], common).mount_remaining()
+        _add_short_path(node)
+        os.chdir(working)
 
     def spawn_client_host(
         self,
@@ -537,14 +574,9 @@ class Hub:
 
         It uses the network of node `node_number`, or the hub's if `node_number` is None. `fds` are the
         process's socket to the harness and its log file. The process is outside every node's pid namespace,
-        so that killing or pausing a node does not affect it. Its temporary directories are its own, except
-        for what the nodes share and for `shared`.
+        so that killing or pausing a node does not affect it. `shared` is for `_enter_client_files`.
         """
         sock, log = fds
-        self._refresh_files()
-        if self._client_files is None:
-            self._client_files = self._files.create_client_layer()
-            _mount_host_names(self._client_files, self._hosts_file, self.address)
         actions = [
             (os.POSIX_SPAWN_DUP2, log, 1),
             (os.POSIX_SPAWN_DUP2, log, 2),
@@ -553,39 +585,37 @@ class Hub:
         with _enter_network_namespace(
             self._client_network if node_number is None else self._networks[node_number]
         ):
-            if (pid := os.fork()) == 0:
+            if os.fork() == 0:
                 try:
-                    working = os.getcwd()
-                    linux.unshare(linux.CLONE_NEWNS)
-                    for path in sorted(self._first_node.get("common", ())):
-                        self._client_files.bind(self._files.root + path, path)
-                    _enter_files(self._client_files, self._first_node)
-                    self._temporary.mount_remaining(shared, is_for_clients=True)
-                    self._temporary.prepare_process([*argv, *env.values()])
-                    _add_short_path(self._first_node)
-                    os.chdir(working)
+                    self._enter_client_files(shared)
                     defaults = (signal.SIGCHLD, *init.IGNORED_BY_PYTHON)
                     linux.spawn_detached([*argv, "3"], env, file_actions=actions, setsigdef=defaults)
-                    _close_fds_except()
-                    if node_number is None:  # the private entries are listed through this process
-                        signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])
-                        signal.sigwait([signal.SIGUSR1])
-                        self._temporary.export_clients_files()
                 except OSError as error:
                     os.write(log, f"the clients' process cannot start: {error}\n".encode())
                 finally:
                     os._exit(0)
-        if node_number is None:
-            self._pids.append(pid)
+
+    def _await_request(self, control: socket.socket) -> None:
+        """Keep the real copies up to date meanwhile. A running node may read what a test has written."""
+        poller = select.poll()
+        poller.register(control, select.POLLIN)
+        while self._files.copies:
+            remaining = self._next_follow - time.monotonic()
+            if remaining > 0 and poller.poll(remaining * 1000):
+                return
+            began = time.process_time()
+            self._files.copies.follow_machine()
+            pause = max((time.process_time() - began) / _FOLLOW_LOAD, _FOLLOW_SECONDS_MIN)
+            self._next_follow = time.monotonic() + pause
 
     def serve(self, control: socket.socket) -> NoReturn:
         """Handle requests until the harness disconnects, then exit, which destroys the world."""
         from splitbrain.harness.worlds.links.nft import NftablesError
 
         while True:
+            self._await_request(control)
             message, fds, _, _ = socket.recv_fds(control, init.MESSAGE_BYTES_MAX, 2, socket.MSG_CMSG_CLOEXEC)
             if not message:
-                self._keep_client_files()
                 os._exit(0)
             request = json.loads(message)
             try:
@@ -600,7 +630,14 @@ class Hub:
                         control.send(json.dumps({"told": self.bridge.count_dropped_packets()}).encode())
                         continue
                     case "refresh":
-                        self._refresh_files()
+                        self._files.refresh()
+                    case "space":
+                        control.send(json.dumps({"told": self._files.explain_lack_of_space()}).encode())
+                        continue
+                    case "unreached":
+                        paths = self._list_unreached_files(request["at"], request["since"])
+                        control.send(json.dumps({"told": paths}).encode())
+                        continue
                     case "private entries":
                         told = _shorten([self._files.read_only, *map(list_private_entries, self._pids)])
                         control.send(json.dumps({"told": told}).encode())

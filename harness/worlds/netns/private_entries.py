@@ -41,7 +41,7 @@ def list_private_entries(init_pid: int) -> list[Row]:
             tops += [(f"{directory}/{name}", device) for name in names[:_ENTRIES_MAX]]
     if not tops:
         return []
-    opened, used = _list_open_files(root)
+    opened, used = list_open_files(root)
     rows = (row for top, device in tops for row in islice(_walk(root, top, device, used), _ENTRIES_MAX))
     return [(path, kind, was_read) for path, kind, was_read in rows if was_read or path not in opened]
 
@@ -103,7 +103,7 @@ def _read_birth_time_ns(path: str) -> int | None:
     return int(seconds * 10**9 + nanoseconds) if mask & _STATX_BTIME else None
 
 
-def _list_open_files(root: str) -> tuple[set[str], set[str]]:
+def list_open_files(root: str) -> tuple[set[str], set[str]]:
     """Return the paths that the node holds open, and those that it has locked or mapped as shared memory."""
     opened, used = set(), set()
     directories = tuple(list_temporary_directories())

@@ -1,4 +1,4 @@
-"""Gives a node or a client program its own /tmp, /var/tmp, /run and /dev/shm, with the machine's files.
+"""Gives a node its own /tmp, /var/tmp, /run and /dev/shm, with the machine's files.
 
 Each of these directories is covered by a tmpfs, so what the node creates there is its own and ends with the
 run. The machine's entries are then put into that tmpfs. Here, "the machine" is the run's copy of its files
@@ -17,12 +17,11 @@ Rules
    process. That never replaces what the node has created or changed.
 6. A directory that is *common* to a run follows the same rules, but the hub covers it before it creates the
    nodes. They inherit that cover, so they see each other's entries.
-7. Clients work for the user, who may want to read their files. What they create or change is copied to the
-   machine when the run ends, unless the machine's entry has changed too. Locks and pid files are not, because
-   they would stop the next run's clients. Nor are SQLite's journals, which would change their database.
+7. Clients work for the user, so they have the machine's real directories. They get only the common ones, and
+   a cover for the directory that has the nodes' homes. In those, the machine's entries are the real ones.
 
 A file is too large above 1 MB, or after 16 MB of copies. Renaming a private file into a shared directory
-fails with EXDEV. A `load` script shares the client program's directories, or else uses the machine's.
+fails with EXDEV.
 """
 
 from __future__ import annotations
@@ -33,7 +32,7 @@ import shutil
 import stat
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from functools import cache, partial
+from functools import cache
 from pathlib import Path
 
 from splitbrain.harness.worlds import linux
@@ -46,8 +45,6 @@ PUBLISHED = ".splitbrain-run-"
 
 JVM_COUNTERS = "hsperfdata_"
 """The prefix of a directory that every JVM creates and lists."""
-
-_TRANSIENT = (".lock", ".lck", ".pid", "-wal", "-shm", "-journal")
 
 _COPY_BYTES_MAX = 1 << 20
 _COPIES_BYTES_MAX = 16 << 20
@@ -107,12 +104,12 @@ class TemporaryDirectories:
         for path in sorted(common):
             self._add(_PrivateDirectory(path, is_common=True, source=common[path]))
 
-    def mount_remaining(self, also_shared: Iterable[str] = (), *, is_for_clients: bool = False) -> None:
+    def mount_remaining(self, also_shared: Iterable[str] = ()) -> None:
         """Mount the others, in the new mount namespace of a node or of clients. Raises OSError."""
         self._shared.update(also_shared)
         for path in self._remaining:
             if path not in self._shared:
-                self._add(_PrivateDirectory(path, is_for_clients=is_for_clients))
+                self._add(_PrivateDirectory(path))
 
     def _add(self, directory: _PrivateDirectory) -> None:
         self._directories.append(directory)
@@ -125,18 +122,10 @@ class TemporaryDirectories:
             with suppress(OSError):  # the node has unmounted or hidden the machine's directory
                 directory.update(named)
 
-    def export_clients_files(self) -> None:
-        """Apply rule 7 at the end of a run."""
-        for directory in self._directories:
-            directory.export()
-
 
 class _PrivateDirectory:
-    def __init__(
-        self, path: str, *, is_common: bool = False, is_for_clients: bool = False, source: str | None = None
-    ) -> None:
+    def __init__(self, path: str, *, is_common: bool = False, source: str | None = None) -> None:
         self._path = path
-        self._is_for_clients = is_for_clients
         self._is_common = is_common
         self._mounts: set[str] = set()
         self._machine = os.path.join(path, MACHINE)
@@ -153,7 +142,7 @@ class _PrivateDirectory:
             linux.mount("tmpfs", "/proc", "tmpfs", linux.MS_NOSUID | linux.MS_NODEV, f"mode={mode:o}")
         else:
             linux.mount(source, "/proc", None, linux.MS_BIND)
-        os.mkdir(f"/proc/{MACHINE}")
+        os.makedirs(f"/proc/{MACHINE}", exist_ok=True)  # clients come to a directory that the nodes use
         linux.mount(path, f"/proc/{MACHINE}", None, linux.MS_BIND | linux.MS_REC)
         linux.mount("/proc", path, None, linux.MS_MOVE)
 
@@ -180,16 +169,6 @@ class _PrivateDirectory:
                     if self._remove_earlier_import(target) or self._is_others_mount_point(entry, target):
                         self._import(entry, target, is_named=is_shared)
                         self._imported[target] = _identify(target)
-
-    def export(self) -> None:
-        """Copy the clients' new and changed entries to the machine."""
-        for name in os.listdir(self._path) if self._is_for_clients else ():
-            own, original = f"{self._path}/{name}", f"{self._machine}/{name}"
-            copy = shutil.copy2 if os.path.isfile(own) else partial(shutil.copytree, symlinks=True)
-            with suppress(OSError):  # copytree reports a socket when it has copied the rest
-                is_new = self._imported.get(own) != _identify(own) and is_worth_keeping(own)
-                if is_new and self._seen.get(name) == _get_version(original) and not os.path.islink(original):
-                    copy(own, original)
 
     def _is_linked(self, entry: os.DirEntry[str], target: str) -> bool:
         """Return whether an earlier process has named the entry. That process may still use the link."""
@@ -229,13 +208,6 @@ class _PrivateDirectory:
     def _may_copy(self, entry: os.DirEntry[str]) -> bool:
         room = min(_COPY_BYTES_MAX, _COPIES_BYTES_MAX - sum(self._copied_bytes.values()))
         return entry.is_file() and entry.stat().st_size <= room and os.access(entry, os.R_OK)
-
-
-def is_worth_keeping(path: str) -> bool:
-    name = os.path.basename(path)
-    if name.startswith(JVM_COUNTERS) or name.endswith(_TRANSIENT) or os.path.islink(path):
-        return False
-    return os.path.isfile(path) or (os.path.isdir(path) and not os.path.ismount(path))
 
 
 def _get_version(path: str) -> tuple[int, ...] | None:

@@ -4,12 +4,18 @@ import os
 import re
 import uuid
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from splitbrain.harness import store
 from splitbrain.harness.history import History
-from splitbrain.harness.run.share_hint import _find_refused_path, _list_early_failures, explain_failures
+from splitbrain.harness.run.share_hint import (
+    _find_refused_path,
+    _is_safe_to_share,
+    _list_early_failures,
+    explain_failures,
+)
 from splitbrain.harness.worlds.world import PrivateEntry
 from tests.support.commands import PYTEST, SPLITBRAIN, get_only_run, run, run_test
 from tests.support.releases import RELEASES
@@ -302,7 +308,7 @@ def test_a_problem_without_a_time_is_early_only_by_its_kind(kind, is_early):
         ("sh: cannot create {}/new: Value too large for defined data type", "{}"),
         ("OSError: [Errno 30] Read-only file system: '{}/disk/file'", "{}/disk"),
         ("sqlite3.OperationalError: attempt to write a readonly database", "{}/project/large.db"),
-        ("OSError: [Errno 18] Invalid cross-device link: 'dist' -> 'dist.old'", "{}/project"),
+        ("OSError: [Errno 18] Invalid cross-device link: 'dist' -> 'dist.old'", ""),
         ("sh: cannot create {}/disk/file: Permission denied", ""),
     ],
 )
@@ -311,3 +317,14 @@ def test_the_path_of_a_refused_write_is_found(tmp_path, monkeypatch, text, expec
     monkeypatch.chdir(tmp_path / "project")
     found = _find_refused_path(text.format(tmp_path), [f"{tmp_path}/disk", f"{tmp_path}/project/large.db"])
     assert (found or "") == expected.format(tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("path", "is_safe"), [("project/logs", True), ("project", False), ("home", False), (".", False)]
+)
+def test_no_hint_shares_the_project_or_the_home(tmp_path, monkeypatch, path, is_safe):
+    (tmp_path / "project/.git").mkdir(parents=True)
+    (tmp_path / "project/tests").mkdir()
+    monkeypatch.chdir(tmp_path / "project/tests")
+    monkeypatch.setenv("HOME", str(tmp_path / "home"))
+    assert _is_safe_to_share(str(tmp_path / path), SimpleNamespace(system="s.toml")) == is_safe

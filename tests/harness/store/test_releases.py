@@ -15,6 +15,7 @@ from splitbrain.harness.faults.operations import list_leader_answers
 from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import History
 from splitbrain.harness.reading.index import digests
+from splitbrain.harness.reading.judge.doubts import doubt_unreached_files
 from splitbrain.harness.records.failure_kinds import format_title, is_key
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.store import (
@@ -228,6 +229,13 @@ def test_a_history_of_format_7_and_a_scenario_of_version_10_have_a_silent_kill()
     assert fault.kind == "silent-kill" and fault.record.has_taken_effect
     script = scenario.read(run / "scenario.json").script
     assert [step.f for step in script.steps] == ["start-silent-kill", "stop-silent-kill"]
+
+
+def test_a_history_of_format_8_has_the_files_that_a_power_cut_did_not_reach():
+    run = RELEASES / "format-8/unreached"
+    assert run_directory.read_test_record(run).history_format == 8
+    verdict = doubt_unreached_files(History.read(run / "history.jsonl", keep=False))
+    assert verdict.valid == "unknown" and "/var/lib/shelf/" in verdict.summary
 
 
 def test_a_history_of_format_7_has_the_leaders_that_a_scripted_test_saw():

@@ -1,19 +1,19 @@
-"""Local nodes and clients change only a copy of the machine's files, and reach none of its sockets."""
+"""Local nodes change only a copy of the machine's files. Neither they nor clients reach its sockets."""
 
 import asyncio
 import os
 import select
 import shutil
 import socket
+import sqlite3
 import subprocess
 import sys
-from contextlib import ExitStack, asynccontextmanager
-from pathlib import Path
+from contextlib import ExitStack, asynccontextmanager, chdir, closing
 
 import pytest
 
 from splitbrain import ROOT
-from splitbrain.harness.worlds import linux
+from splitbrain.harness.worlds import SetupError, linux
 from splitbrain.harness.worlds.netns.cluster import Netns
 from tests.support.commands import SPLITBRAIN, get_only_run, run, run_test
 from tests.support.privileges import require_root
@@ -173,7 +173,9 @@ async def change_files_between_commands(scratch):
         assert await sh(cluster, "n1", f"cd {project}; cat src/app.py src/new later/file") == "new\n" * 3
 
 
-def test_the_next_command_sees_the_machines_new_files(scratch):
+@pytest.mark.parametrize("working", ["home", "project"])
+def test_the_next_command_sees_the_machines_new_files(scratch, monkeypatch, working):
+    monkeypatch.chdir(scratch / working)  # only the project has real copies
     asyncio.run(change_files_between_commands(scratch))
 
 
@@ -200,27 +202,39 @@ def test_a_node_has_devices_and_its_own_terminals(scratch):
     asyncio.run(main())
 
 
-def test_a_clients_output_is_kept_and_nothing_is_lost(scratch, servers):
+KEEPS_RECORDS = """
+import os, sqlite3
+db = sqlite3.connect("calls.db", isolation_level=None)
+db.execute("pragma journal_mode=wal")
+db.execute("create table calls as select 7")
+os._exit(0)  # the table is only in the journal
+"""
+
+
+def test_a_client_writes_the_machines_files_at_once_and_reaches_none_of_its_sockets(scratch, servers):
     project = scratch / "project"
-    script = f"""cd {project}; mkdir out; cat src/built >out/result; echo client >>src/app.py; : >src/new
-        : >db.sqlite3-wal; echo client >db.sqlite3; rm volume/photo.jpg; ! {CONNECT} db.sock"""
+    (project / "records.py").write_text(KEEPS_RECORDS)
+    with socket.socket(socket.AF_UNIX) as leftover:
+        leftover.bind(str(project / "old.sock"))
+    connections = "; ".join(f"if {CONNECT} {scratch / name}; then exit 1; fi" for name in SOCKETS)
+    script = f"""cd {project}; echo client >>src/app.py; : >deps.lock; rm volume/photo.jpg old.sock
+        {sys.executable} -IS records.py; {connections}"""
 
     async def main():
         async with open_nodes(scratch) as cluster:
-            await sh(cluster, "n1", f"echo built >{project}/src/built")
             await cluster.create_client_in_network(subprocess.check_call, ["sh", "-ec", script])
+            assert (project / "src/app.py").read_text() == "mine\nclient\n"
 
-    asyncio.run(main())
-    assert (project / "out/result").read_text() == "built\n" and not list_reached(servers)
-    assert read_files(scratch) == ["mine\n"] * 4 and not (project / "src/new").exists()
-    assert Path(f"{scratch}/nodes/client-files{project}/src/app.py").read_text() == "mine\nclient\n"
-    assert not (project / "src/built").exists() and not (project / "db.sqlite3-wal").exists()
-    assert Path(f"{scratch}/nodes/client-files{project}/db.sqlite3").read_text() == "client\n"
+    with chdir(project):
+        asyncio.run(main())
+    with closing(sqlite3.connect(project / "calls.db")) as db:
+        assert db.execute("select * from calls").fetchall() == [(7,)]
+    assert (project / "deps.lock").exists() and not (project / "volume/photo.jpg").exists()
+    assert not list_reached(servers)
 
 
 CLIENT = """
 import json, socket, sys
-open("db.sqlite3", "w").close()
 socket.socket(socket.AF_UNIX).connect_ex("db.sock")
 open("output", "a").write("client")
 print(json.dumps({"functions": ["generate_unique_id"]}), flush=True)
@@ -251,7 +265,7 @@ def test_a_run_that_resets_the_development_database_leaves_it_alone(scratch, ser
 def test_a_refused_write_gets_a_hint_that_helps(scratch):
     project = scratch / "project"
     os.truncate(large := project / "db.sqlite3", 100 << 20)
-    (project / "client.py").write_text(CLIENT.replace('open("db.sqlite3", "w").close()', ""))
+    (project / "client.py").write_text(CLIENT)
     (project / "s.toml").write_text(
         f"""prepare = "sh -c ': >{{here}}/src/app.py; : >{{here}}/client.py.log; : >{{here}}/db.sqlite3'"
         command = "sleep 600"
@@ -310,13 +324,13 @@ def test_a_node_keeps_its_name_server_when_the_machine_replaces_its_own(scratch)
 
 
 AS_NOBODY = """
-import os, sys
+import os, subprocess
 from splitbrain.harness.worlds.netns.isolation import Isolation
 import ctypes
 os.setgroups([]), os.setgid(4321), os.setuid(4321)
 ctypes.CDLL(None).prctl(4, 1)  # PR_SET_DUMPABLE, which makes /proc/self the user's again
-Isolation(frozenset(), frozenset())()
-open("db.sqlite3", "w").close()
+with Isolation(frozenset(), frozenset(), frozenset())() as isolate:
+    subprocess.run(["sh", "-ec", ": >db.sqlite3; echo written"], preexec_fn=isolate)
 """
 
 
@@ -325,4 +339,41 @@ def test_an_ordinary_user_can_write_below_the_directories_of_root(tmp_path):
     script = """mount -t tmpfs -o mode=755 tmpfs /mnt; mkdir -p /mnt/a/b/c/project; cd /mnt/a/b/c/project
         echo mine >db.sqlite3; chown -R 4321:4321 .; "$@"; cat db.sqlite3"""
     done = run(["unshare", "-m", "sh", "-ec", script, "sh", sys.executable, "-c", AS_NOBODY], tmp_path)
-    assert done.stdout == "mine\n", done.stderr
+    assert done.stdout == "written\nmine\n", done.stderr
+
+
+def test_a_real_copy_follows_the_machine_until_a_node_changes_it(scratch, monkeypatch):
+    monkeypatch.chdir(project := scratch / "project")
+    for name in ("src/own", "src/removed"):
+        (project / name).write_text("mine\n")
+
+    async def main():
+        async with open_nodes(scratch) as cluster:
+            await sh(cluster, "n1", f"cd {project}; echo node >src/own; mv volume old; ln -s $HOME volume")
+            wait = f"cd {project}; : >$OLDPWD/waiting; until grep -q later src/app.py; do sleep 0.01; done"
+            waiting = asyncio.create_task(sh(cluster, "n1", wait))
+            await sh(cluster, "n2", "until test -e ../n1/waiting; do sleep 0.01; done")
+            (project / "src/removed").unlink()
+            for name in ("src/own", "volume/new", "src/app.py"):
+                (project / name).write_text("later\n")
+            await waiting
+            return await sh(cluster, "n2", f"cd {project}/src; ls; cat own")
+
+    assert asyncio.run(main()).split() == ["app.py", "own", "node"]
+    assert not (scratch / "home/new").exists(), "the node's link must not lead out of the copy"
+
+
+async def fill_the_disk(scratch, moment):
+    linux.mount("tmpfs", str(scratch / "nodes"), "tmpfs", 0, "size=4m")
+    os.chdir(scratch / "project")
+    if moment == "start":
+        (scratch / "project/src/large").write_bytes(bytes(8 << 20))
+    with pytest.raises(SetupError, match=f"^the disk of {scratch}/nodes is full[^\n]*$"):
+        async with open_nodes(scratch) as cluster:
+            await cluster.run("n1", ["sh", "-c", f"head -c 8M /dev/zero >{scratch}/project/large"], 60)
+    assert not [*scratch.glob("nodes/.splitbrain-*")]
+
+
+@pytest.mark.parametrize("moment", ["start", "later"])
+def test_the_changes_lie_on_the_stores_disk_and_a_full_one_gives_one_error(scratch, moment):
+    call_in_mount_namespace(fill_the_disk, scratch, moment)

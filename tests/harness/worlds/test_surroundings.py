@@ -1,10 +1,9 @@
-"""A system file's programs see the same paths in every run, and a client program has its own /tmp."""
+"""A system file's programs see the same paths in every run, and a client program has the machine's files."""
 
 import asyncio
 import json
 import os
 import shutil
-import subprocess
 import sys
 import uuid
 from pathlib import Path
@@ -129,7 +128,7 @@ def test_both_paths_of_a_home_lead_to_the_same_files(tmp_path, needed, share, ho
 @pytest.mark.parametrize(
     "way", ["private", *(pytest.param(one, marks=pytest.mark.nightly) for one in ("share", "argument"))]
 )
-def test_a_client_programs_file_is_private_until_the_run_ends_unless_it_is_shared(tmp_path, outside, way):
+def test_the_check_of_a_greeting_leaves_a_file_only_if_it_is_shared(tmp_path, outside, way):
     (program := Path(f"{outside}.py")).write_text(CLIENT)
     (tmp_path / "path.json").write_text(json.dumps(str(outside)))
     client = f"{sys.executable} {program} {outside if way == 'argument' else ''}"
@@ -145,59 +144,31 @@ def test_a_client_programs_file_is_private_until_the_run_ends_unless_it_is_share
 
 
 @pytest.mark.parametrize("share", [None, "nodes:/tmp"])
-def test_nodes_see_a_client_programs_files_only_in_a_common_directory(tmp_path, outside, share):
+def test_a_client_program_has_the_machines_tmp_unless_the_nodes_have_a_common_one(
+    tmp_path, tmp_path_factory, outside, share
+):
     async def main():
         world = Netns()
         world.options["share"], world.client_words = share, ["client"]
         cluster = await world.open(["n1"], tmp_path)
         try:
             await (await cluster.create_client_in_network(Path, outside)).write_text("x")
-            assert ((await cluster.run("n1", ["cat", str(outside)], 60)).returncode == 0) == bool(share)
-        finally:
-            await cluster.close()
-        return [(one.node, one.path, one.is_named_by_other_node) for one in world.private_entries]
-
-    assert asyncio.run(main()) == ([] if share else [("the client program", str(outside), True)])
-    assert outside.exists() == (not share)
-
-
-def test_a_client_programs_files_reach_the_machine_but_replace_no_other_change(tmp_path, outside):
-    def locate(suffix):
-        return Path(f"{outside}.{suffix}")
-
-    script = f"""for one in new old large taken linked lock; do echo client >>{outside}.$one; done
-        mkdir {outside}.logs; echo client >{outside}.logs/file; ln -s {tmp_path}/other {outside}.logs/link"""
-
-    async def main():
-        world = Netns()
-        world.client_words = ["client"]
-        cluster = await world.open(["n1"], tmp_path)
-        try:
-            await cluster.create_client_in_network(subprocess.run, ["sh", "-ec", script])
-            assert not locate("new").exists() and locate("old").read_text() == "machine\n"
-            locate("taken").write_text("machine\n")
-            locate("linked").symlink_to(tmp_path / "other")
+            assert (await cluster.run("n1", ["cat", str(outside)], 60)).check().stdout == b"x"
+            await (await cluster.create_client_in_network(Path, project / "notes")).write_text("kept")
         finally:
             await cluster.close()
 
-    (tmp_path / "other").write_text("machine\n")
-    locate("old").write_text("machine\n")
-    locate("large").write_text("machine\n" * 200_000)
+    project = tmp_path_factory.mktemp("project")
     asyncio.run(main())
-    assert locate("new").read_text() == (locate("logs") / "file").read_text() == "client\n"
-    assert locate("old").read_text() == "machine\nclient\n"
-    assert locate("large").read_text().endswith("machine\nclient\n")
-    assert locate("taken").read_text() == locate("linked").read_text() == "machine\n"
-    assert not locate("lock").exists() and (locate("logs") / "link").readlink() == tmp_path / "other"
+    assert (project / "notes").read_text() == "kept"
+    assert outside.exists() == (not share)
 
 
 def test_the_counters_of_the_machines_jvms_are_not_shared(tmp_path):
     async def main(path):
         world = Netns()
-        world.client_words = ["java"]
         cluster = await world.open(["n1"], tmp_path)
         try:
-            assert not await (await cluster.create_client_in_network(Path, path)).exists()
             assert path.name.encode() not in (await cluster.run("n1", ["ls", "/tmp"], 60)).check().stdout
         finally:
             await cluster.close()

@@ -1,0 +1,86 @@
+"""Lists the files that a node has written outside its disk, where a power cut does not reach them.
+
+Rules
+-----
+1. The node's home, its temporary directories, the nodes' copy of the machine's files and the paths of
+   `--share` are searched for files that have changed.
+2. The last two do not tell which node has changed a file. It counts, unless only other nodes hold it open.
+3. No program keeps its data in the node's output, in bytecode, in a JVM's counters, or in shared memory.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import suppress
+from itertools import islice
+
+from splitbrain.harness.records import node_files
+from splitbrain.harness.worlds.netns.file_copy import FileCopy
+from splitbrain.harness.worlds.netns.private_entries import list_open_files
+from splitbrain.harness.worlds.netns.temporary import JVM_COUNTERS, MACHINE, list_temporary_directories
+
+_PATHS_MAX = 20
+_HARNESS_ENTRIES = ("data", "log", "assertions", "places.jsonl", node_files.MARKER, node_files.JOURNAL)
+"""The entries of a home that are the disk, or that the harness writes."""
+_STORE_MARKER = "splitbrain-store.txt"
+
+
+def list_unreached_files(
+    files: FileCopy, shared: Sequence[str], home: str, pid: int, other_pids: Sequence[int], since_ns: int
+) -> list[str]:
+    """Return some of the paths that the node whose init is `pid` has changed since a time of the wall clock.
+
+    `shared` has the paths of `--share`. Those in the home are relative to the node's disk.
+    """
+    root = f"/proc/{pid}/root"
+    opened, mapped = list_open_files(root)
+    own = [f"..{path}" for path in _find_changes(home, since_ns, _HARNESS_ENTRIES)]
+    unattributed = []
+    for directory in list_temporary_directories():
+        if os.path.isdir(f"{root}{directory}/{MACHINE}"):
+            paths = (directory + path for path in _find_changes(root + directory, since_ns))
+            own += [path for path in paths if not _is_import(root, directory, path)]
+    own = [path for path in own if not (path.startswith("/dev/shm/") and path in mapped)]
+    for top, upper in files.list_changed_directories():
+        paths = (top + path for path in _find_changes(upper, since_ns))
+        unattributed += [path for path in paths if not files.copies.is_unchanged(path)]
+    for top in shared:
+        unattributed += [top + path for path in _find_changes(top, since_ns)]
+    if unattributed:
+        of_others = {path for other in other_pids for path in list_open_files(f"/proc/{other}/root")[0]}
+        own += [path for path in unattributed if path in opened or path not in of_others]
+    return sorted(islice(dict.fromkeys(own), _PATHS_MAX))
+
+
+def _is_import(root: str, directory: str, path: str) -> bool:
+    """Return whether the file is an unchanged copy of the machine's, which a recent command has caused."""
+    with suppress(OSError):
+        original = os.lstat(f"{root}{directory}/{MACHINE}{path.removeprefix(directory)}")
+        return original.st_mtime_ns == os.lstat(root + path).st_mtime_ns
+    return False
+
+
+def _find_changes(top: str, since_ns: int, skipped: Collection[str] = ()) -> Iterator[str]:
+    """Yield the changed files on the file system of `top`, each as the rest of its path after `top`."""
+    with suppress(OSError):
+        found = os.stat(top)
+        if os.path.isfile(top):
+            yield from [""] * (found.st_ctime_ns >= since_ns)
+        else:
+            yield from (one.removeprefix(top) for one in _walk(top, found.st_dev, since_ns, skipped))
+
+
+def _walk(directory: str, device: int, since_ns: int, skipped: Collection[str] = ()) -> Iterator[str]:
+    entries = {entry.name: entry for entry in os.scandir(directory)}
+    if _STORE_MARKER in entries:
+        return
+    for name, entry in entries.items():
+        if name in (*skipped, MACHINE, "__pycache__") or name.startswith(JVM_COUNTERS):
+            continue
+        with suppress(OSError):  # it has vanished
+            found = entry.stat(follow_symlinks=False)
+            if entry.is_dir(follow_symlinks=False) and found.st_dev == device:
+                yield from _walk(entry.path, device, since_ns)
+            elif entry.is_file(follow_symlinks=False) and found.st_ctime_ns >= since_ns:
+                yield entry.path
