@@ -56,6 +56,12 @@ def create_run_directory(root: Path, name: str) -> Path:
     return directory
 
 
+def mark_as_latest(directory: Path) -> None:
+    """Point the store's link `latest` at a run, although later ones have begun."""
+    with suppress(OSError):  # the link is only a convenience
+        ownership.point_latest_link(directory.parents[1], f"{directory.parent.name}/{directory.name}")
+
+
 def create_timestamped_directory(parent: Path, mode: int = 0o700) -> Path:
     """Create and return a subdirectory named after the current time, with a `latest` link.
 

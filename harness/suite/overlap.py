@@ -26,6 +26,7 @@ from rich.text import Text
 from splitbrain.harness import registry, store
 from splitbrain.harness.options import read_options, resolve
 from splitbrain.harness.store import Results
+from splitbrain.harness.store.run_directory import mark_as_latest
 from splitbrain.harness.suite import main_job
 from splitbrain.harness.suite.job import RunJob, preload_modules
 from splitbrain.harness.workers import capacity
@@ -75,6 +76,7 @@ class OverlappingRuns:
         self._cleanup = ExitStack()
         self._directory = Path(self._cleanup.enter_context(open_guarded_directory()))
         self._outputs: list[TextIO] = []
+        self._last_followed: Path | None = None
         self.is_interrupted = False
 
     def has_started(self, name: str) -> bool:
@@ -108,6 +110,7 @@ class OverlappingRuns:
                     self._interrupt()
         ended = next((one for one in self._ended if one.job.record.name == name), None)
         self._ended = [one for one in self._ended if one is not ended]
+        self._last_followed = ended.updates[-1] if ended and ended.updates else None
         return self._read_results(ended)
 
     def close(self) -> None:
@@ -120,6 +123,8 @@ class OverlappingRuns:
                     self._ended += self._group.wait()
             finally:
                 self._group.close()
+            if self._ended and self._last_followed:  # as after -x, the session has ended at that run
+                mark_as_latest(self._last_followed)
             self._index_unreported_runs()
 
     def _index_unreported_runs(self) -> None:

@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import inspect
 import os
+import sys
+from collections.abc import Callable
 from pathlib import Path
+from types import FrameType, TracebackType
 from typing import Any
 
 import msgspec
@@ -31,6 +35,8 @@ class ScriptedTestRun:
     def __init__(self, item: pytest.Item) -> None:
         """Start the cluster. The test fails with one message if that is impossible."""
         self._item = item
+        self._test_frame: FrameType | None = None
+        self._stop_watching: Callable[[], None] = lambda: None
         try:
             self._session = _prepare_session(item)
         except (WrongOption, registry.UnknownName) as error:
@@ -47,15 +53,33 @@ class ScriptedTestRun:
         except (execution.MissingDependency, store.StoreError) as error:
             failure = f"splitbrain: {error}"
         else:
+            if item.config.getoption("usepdb", False):
+                self._watch_for_test_frame()
             return
         pytest.fail(failure or "the run ended before the test began", pytrace=False)
 
+    def _watch_for_test_frame(self) -> None:
+        """Keep the frame of the test's function once it is called, so that its variables outlive it."""
+        function = inspect.unwrap(getattr(self._item, "function", object))
+        if sys.getprofile() is not None or not inspect.isfunction(function):
+            return
+
+        def note_call(frame: FrameType, event: str, argument: object) -> None:
+            if event == "call" and frame.f_code is function.__code__:
+                self._test_frame = frame
+                self._stop_watching()
+
+        self._stop_watching = lambda: sys.setprofile(None)
+        sys.setprofile(note_call)
+
     def end_test(self, error: BaseException | None) -> None:
         """End the run with the test's function, and fail a test that has raised nothing if the run has."""
-        cluster = self.cluster  # noqa: F841 (for the debugger, which opens here)
+        cluster = self.cluster  # noqa: F841 (for the debugger, if it lacks the test's frame)
         self._error = error or find_unittest_error()
         if (failure := self._session.examine(self._error)) is not None:
             self._error, is_new = failure, failure is not self._error
+            if is_new and (frame := self._test_frame):  # the debugger opens in the last frame
+                raise failure.with_traceback(TracebackType(None, frame, frame.f_lasti, frame.f_lineno))
             if is_new:
                 raise failure
             return
@@ -65,6 +89,7 @@ class ScriptedTestRun:
 
     def close(self) -> None:
         """End the run at the fixture's teardown, if the test was not called or has been debugged."""
+        self._stop_watching()
         self.finish(self._error)
 
     def finish(self, error: BaseException | None) -> str | None:

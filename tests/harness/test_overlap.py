@@ -9,6 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from splitbrain import ROOT
+from splitbrain.harness import store
 from splitbrain.harness.options import resolve
 from splitbrain.harness.options.parsing import parse_options, parse_run_options
 from splitbrain.harness.store import StoreError
@@ -87,3 +88,11 @@ def test_the_options_decide_how_many_runs_overlap_on_two_cores(monkeypatch, word
     items = [SimpleNamespace(path=ROOT / "harness" / "test_promises.py")] * 2
     pool = create_pool(SimpleNamespace(option=option), items)
     assert (pool and pool.least) == jobs
+
+
+def test_the_latest_run_is_the_one_at_which_the_session_has_stopped(tmp_path):
+    jobs = [build_job(tmp_path), build_job(tmp_path, "register", 3600)]
+    with closing(OverlappingRuns(LocalPool(2), jobs)) as runs:
+        directory, _ = runs.follow("set-none", io.StringIO())
+        store.create_run_directory(tmp_path, "later")
+    assert (tmp_path / "latest").resolve() == directory

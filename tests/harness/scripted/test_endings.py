@@ -196,6 +196,19 @@ def test_the_debugger_gets_the_cluster_with_its_faults(tmp_path):
     assert (len(failed), outcomes) == (4, ["invalid"] * 4) and "error" not in done.stdout.splitlines()[-1]
 
 
+def test_the_debugger_has_the_variables_of_a_test_whose_closing_check_has_failed(tmp_path):
+    write_tests(tmp_path, "def test_it(cluster):\n    old = 41\n    lose(cluster)\n")
+    done = subprocess.run(
+        [*PYTEST, "--pdb"],
+        input="p ('seen', old + 1, lose.__name__)\nc\n",
+        cwd=tmp_path,
+        env=build_environment(),
+        capture_output=True,
+        text=True,
+    )
+    assert "('seen', 42, 'lose')" in done.stdout and done.returncode == 1, done.stdout
+
+
 @pytest.mark.usefixtures("real_processes")
 def test_stop_on_violation_keeps_the_cluster_and_its_fault_until_enter(tmp_path):
     write_tests(tmp_path, EXAMINED, "netns")
