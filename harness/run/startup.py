@@ -142,8 +142,8 @@ async def _call_adapter(system: System, method_name: str, *given: object) -> Non
 async def _probe_node_readiness(test: Test, cluster: Cluster, node: str, began: float) -> str:
     """Send the workload's probe operation to the node, and return "" if the node is serving requests.
 
-    Otherwise the client's error propagates, and the caller, `await_nodes`, tries again. `began` is the event
-    loop's time at which the harness started to wait for the nodes.
+    Otherwise return the error and the request, and the caller, `await_nodes`, tries again. `began` is the
+    event loop's time at which the harness started to wait for the nodes.
     """
     operation = test.workload.make_probe_operation()
     try:
@@ -158,7 +158,7 @@ async def _probe_node_readiness(test: Test, cluster: Cluster, node: str, began: 
             isinstance(system, MayRejectReadinessProbes)
             and system.is_serving_despite(str(error), starting_for=waited)
         ):
-            raise
+            return f"{str(error) or 'it does not answer'} (the request was `{operation.f}`)"
     except (SetupError, InjectionError, OSError):
         raise
     except Exception as error:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from splitbrain.harness import limits
@@ -77,12 +77,24 @@ async def await_nodes(
             why = f"{why} (waited {waited:.0f} s in all)"
         raise SetupError(
             f"{node} did not become ready within {timeout:.0f} s: {why}{remedy}\n"
+            f"{_describe_other_answers(waiting, nodes or cluster.nodes)}"
             f"{format_log_tail(cluster, node)}",
             code=SLOW_START,
         ) from None
     finally:
         for task in tasks:  # after one node has failed, stop polling the others
             task.cancel()
+
+
+def _describe_other_answers(waiting: Mapping[str, str | Unsettled], nodes: Sequence[str]) -> str:
+    """Return a line on the last answers of all nodes but the first that is not ready, or ""."""
+    by_answer: dict[str, list[str]] = {}
+    for node in nodes:
+        if node != next(iter(waiting)):
+            answer = str(waiting.get(node, "ready")).partition("\n")[0].removeprefix(f"{node}: ")
+            by_answer.setdefault(answer, []).append(node)
+    answers = [f"{' '.join(some)}: {answer}" for answer, some in by_answer.items()]
+    return f"The other nodes: {'; '.join(answers[:_ANSWERS_MAX])}\n" if answers else ""
 
 
 def is_running_or_restarting(cluster: Cluster, node: str) -> bool:
@@ -101,6 +113,7 @@ def check_is_running(cluster: Cluster, node: str) -> None:
         raise SetupError(f"{node} ended by itself: {how}\n{format_log_tail(cluster, node)}")
 
 
+_ANSWERS_MAX = 5
 _EXITS_MAX = 12
 """Some services exit until another one is up. More exits are a loop."""
 

@@ -335,8 +335,9 @@ class Proconsul(System):
             peers = msgspec.json.decode((await client.request("GET", "/v1/status/peers")).body)
             if len(peers) < options.servers:
                 return f"it knows {len(peers)} of {options.servers} Raft peers"
-            answer = await client.request("GET", "/v1/kv/ready?consistent")
-            return "" if answer.status in (200, 404) else answer.text()
+            path = "/v1/kv/ready?consistent"
+            answer = await client.request("GET", path)
+            return "" if answer.status in (200, 404) else f"GET {path} got {answer.status}: {answer.text()}"
         except msgspec.DecodeError as error:
             return str(error)
 

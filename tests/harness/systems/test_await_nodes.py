@@ -46,7 +46,9 @@ def test_a_node_that_never_becomes_ready_is_told_with_its_last_reason(tmp_path: 
     async def main() -> None:
         await await_nodes(await cluster_in(tmp_path), 0.05, not_ready, poll=0.0)
 
-    with pytest.raises(SetupError, match="n2 did not become ready within 0 s: it is alone"):
+    with pytest.raises(
+        SetupError, match="n2 did not become ready within 0 s: it is alone\nThe other nodes: n1: ready"
+    ):
         asyncio.run(main())
 
 
