@@ -63,6 +63,7 @@ from splitbrain.harness.faults.timeline import (
     merge_fault_intervals,
 )
 from splitbrain.harness.history import History
+from splitbrain.harness.reading.judge.operations import list_stored_values
 from splitbrain.harness.support.terminal import pluralize
 from splitbrain.harness.verdict import (
     FINDINGS,
@@ -235,7 +236,9 @@ class FaultEffectiveness:
             listed = ", ".join(f"{kind} ({count:,})" for kind, count in acting.items())
             details[TESTED] = f"Faults that took effect: {listed}."
         failover = (
-            None if cut_short or not self.expects_failover else self._describe_missing_failover(effective)
+            None
+            if cut_short or not self.expects_failover
+            else self._describe_missing_failover(history, effective)
         )
         if vain and (served or self.requests_to) and self.expects_failover and not (failover or cut_short):
             failover = (
@@ -274,11 +277,10 @@ class FaultEffectiveness:
             summary += f" {untested}"
         return Verdict(checker=self.name, valid="valid", summary=summary, details=details)
 
-    def _describe_missing_failover(self, effective: Sequence[Fault]) -> str | None:
-        """Return a warning if faults separated the leader from a majority, but no new leader was ever
-        seen."""
+    def _describe_missing_failover(self, history: History, effective: Sequence[Fault]) -> str | None:
+        """Return a warning if faults separated the leader from a majority, and no failover was seen."""
         aimed = [(fault, others) for fault in effective if (others := self._find_leader_candidates(fault))]
-        if not aimed or any(_has_new_leader(fault, others) for fault, others in aimed):
+        if not aimed or any(_has_failed_over(history, fault, others) for fault, others in aimed):
             return None
         if not any(fault.leaders or fault.record.lookups for fault in effective):
             return None  # the history's release did not record leaders
@@ -286,7 +288,10 @@ class FaultEffectiveness:
         which = (
             "the fault that hit the leader" if len(aimed) == 1 else f"{len(aimed)} faults that hit the leader"
         )
-        return f"No failover was seen during {which}, in up to {longest:.1f} s, so none was tested."
+        return (
+            f"No failover was seen during {which}, in up to {longest:.1f} s, so none was tested. The other "
+            "nodes served no write, and named no new leader when they were asked."
+        )
 
     def _describe_faults_without_data(self, effective: Sequence[Fault]) -> str | None:
         """Return a warning if a fault hit a node of a datacenter without data, or a link inside of one."""
@@ -309,7 +314,7 @@ class FaultEffectiveness:
                 return any(absence.away < set(replicas) for replicas in self.services)
             return self._is_majority(absence.rest)
 
-        if any(_has_new_leader(fault, self._find_leader_candidates(fault)) for fault in effective):
+        if any(_has_failed_over(history, fault, self._find_leader_candidates(fault)) for fault in effective):
             return None
         return find_missing_takeover(history, self.nodes, is_replaceable)
 
@@ -470,10 +475,17 @@ def _count_dropped(fault: Fault) -> int | None:
     return fault.record.dropped if isinstance(fault.record, PartitionRecord) else None
 
 
-def _has_new_leader(fault: Fault, candidates: frozenset[str]) -> bool:
-    """Return whether the leaders that the details list for the fault show a failover."""
+def _has_failed_over(history: History, fault: Fault, candidates: frozenset[str]) -> bool:
+    """Return whether a new leader was named during the fault, or the `candidates` served a write."""
     named = {node for _, node in fault.leaders if node is not None}
-    return len(named) > 1 or not named.isdisjoint(candidates)
+    if len(named) > 1 or not named.isdisjoint(candidates):
+        return True
+    # On a busy machine, the polls may miss a leader that the clients have used.
+    attempts = get_service_account(history).attempts.between(fault.begin_ns, fault.end_ns)
+    attempts = attempts.on_nodes(candidates)
+    served = attempts.take((attempts.result == SUCCESS) & (attempts.ended_ns <= fault.end_ns))
+    invocations = history.operations.invoke[served.row].tolist()
+    return any(list_stored_values(history.ops[index]) for index in invocations)
 
 
 def _describe_forced_stop(faults: Sequence[Fault]) -> str | None:

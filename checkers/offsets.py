@@ -30,7 +30,7 @@ from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.describe import format_value_shortened
 from splitbrain.checkers._common.values import from_hashable, make_hashable
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.verdict import Evidence, Validity, Verdict
+from splitbrain.harness.verdict import UNACKNOWLEDGED, Evidence, Validity, Verdict
 
 
 class Offsets:
@@ -55,6 +55,8 @@ class Offsets:
         for loss in (found for found in evidence if found.kind == "lost-message"):
             witnesses = (one.operations[0].ended for one in anomalies if one.kind == "lost message")
             loss.details["sends"] = sorted(ended.index for ended in witnesses if ended.f == "send")
+            if not loss.details["sends"]:
+                loss.details[UNACKNOWLEDGED] = True
         sent, unread = sum(len(log.sends) for log in logs), sum(log.count_unread_messages() for log in logs)
         doubts: list[Evidence] = []
         if unread:

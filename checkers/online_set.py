@@ -111,7 +111,7 @@ class OnlineSetChecker:
             return _build_violation(
                 op,
                 "missing",
-                f"{_format_element(missing)} is missing, though it was known when the read began",
+                f"it lacks {_format_element(missing)}, which was in the set before the read began",
             )
         if not view <= state.known.keys():
             new = [element for element in elements if element not in state.known]
@@ -127,5 +127,5 @@ def _format_element(element: Any) -> str:
 def _build_violation(op: Op, kind: str, why: str) -> Violation:
     where = "" if op.key is None else f" of key {op.key}"
     by = f"process {op.process}" + (f" on {op.node}" if op.node else "")
-    text = f"{kind.capitalize()}{where}, as the {op.f} of {by} ended as {op.type}: {why}."
+    text = f"{kind.capitalize()} element{where}, in the {op.f} of {by}: {why}."
     return Violation(event=op.index, kind=kind, summary=text, key=op.key)

@@ -94,9 +94,8 @@ class PromisedService:
         periods = (one.absence.period for one in judged if one.status == "kept")  # a fault may span several
         if kept := len({(fault.kind, fault.key, fault.begin_ns) for one in periods for fault in one.faults}):
             faults = pluralize(kept, "fault")
-            summary = (
-                f"During {faults}, the rest served within the promised {self.promise.within_seconds:g} s."
-            )
+            within = self.promise.within_seconds
+            summary = f"During {faults}, the unharmed nodes served within the promised {within:g} s."
             details[TESTED] = summary
             details[TESTED_ENTRIES] = _list_entries(judged, "kept")
         has_faults = len(get_service_account(history).periods) > 1

@@ -86,7 +86,7 @@ class Replicas:
                 },
             )
         if silent or not nodes:
-            reasons = "; ".join(f"{node}: {why}" for node, why in silent.items())
+            reasons = "; ".join(f"{node}: {why.removeprefix(f'{node}: ')}" for node, why in silent.items())
             return Verdict(
                 checker=self.name,
                 valid="unknown",

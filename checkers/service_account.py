@@ -10,7 +10,11 @@ Rules
    node, such as a failed compare-and-set. An *error* is any other result that the system caused.
 3. An attempt that ended after its period is *in flight*. It is neither an answer nor an error of that period,
    because the next fault may have broken it, or the heal may have saved it.
-4. A constant skew of the clocks is never healed, so it ends neither the baseline nor a recovery.
+4. An attempt is *slow* once it has waited for a second, and three times as long as any answer to its
+   operation took in the baseline. It is *unserved* if it was slow or got an error.
+5. An *outage* lasts from the start of an attempt that was unserved or got no answer, to the next answer to
+   any attempt. So requests that wait for a new leader, and then succeed, are an outage.
+6. A constant skew of the clocks is never healed, so it ends neither the baseline nor a recovery.
 """
 
 from __future__ import annotations
@@ -40,6 +44,11 @@ SUCCESS, DECLINE, ERROR, UNCOUNTED = range(4)
 """The codes in `Attempts.result`. An attempt is UNCOUNTED if it says nothing about the system."""
 NEVER_NS = 2**62
 """The end of an attempt that never completed."""
+
+UNDER_WAY_NS = 500_000_000
+"""A disturbance that is over this soon after a change of the faults has hit only requests under way."""
+_PATIENCE_NS_MIN = 1_000_000_000
+_PATIENCE_FACTOR = 3
 
 DECLINES = (ErrorCode.MISMATCH, ErrorCode.CONFLICT)
 UNSENT = (ErrorCode.NOT_SENT, ErrorCode.UNSUPPORTED)
@@ -78,7 +87,7 @@ class Service(msgspec.Struct, frozen=True, omit_defaults=True):
     returned: float | None = None
     """When the first answer arrived, or None if none did."""
     outage: float = 0.0
-    """The longest time from the start of an attempt without an answer to the next answer, or to the end."""
+    """The length of the longest outage."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,6 +96,8 @@ class Attempts:
 
     began_ns: NDArray[np.int64]
     ended_ns: NDArray[np.int64]
+    patience_ns: NDArray[np.int64]
+    """How long the attempt may wait before it is slow."""
     result: NDArray[np.int8]
     is_refused: NDArray[np.bool_]
     """Whether the attempt certainly had no effect."""
@@ -110,6 +121,7 @@ class Attempts:
         return Attempts(
             self.began_ns[which],
             self.ended_ns[which],
+            self.patience_ns[which],
             self.result[which],
             self.is_refused[which],
             self.operation[which],
@@ -156,8 +168,26 @@ class Attempts:
 
     def list_latencies(self, end_ns: int = NEVER_NS) -> NDArray[np.float64]:
         """Return the duration in seconds of each answer that arrived by `end_ns`."""
-        is_answer = (self.result <= DECLINE) & (self.ended_ns <= end_ns)
+        is_answer = self.is_answered(end_ns)
         return (self.ended_ns[is_answer] - self.began_ns[is_answer]) / 1e9
+
+    def is_answered(self, end_ns: int = NEVER_NS) -> NDArray[np.bool_]:
+        return (self.result <= DECLINE) & (self.ended_ns <= end_ns)
+
+    def has_error(self, end_ns: int = NEVER_NS) -> NDArray[np.bool_]:
+        return np.logical_and(self.result == ERROR, self.ended_ns <= end_ns)
+
+    def is_slow(self, end_ns: int = NEVER_NS) -> NDArray[np.bool_]:
+        """Return whether each attempt had become slow by `end_ns`, however it ended."""
+        return np.minimum(self.ended_ns, end_ns) - self.began_ns > self.patience_ns
+
+    def is_unserved(self, end_ns: int) -> NDArray[np.bool_]:
+        return np.logical_or(self.has_error(end_ns), self.is_slow(end_ns) & (self.result != UNCOUNTED))
+
+    def compute_patience_ns(self, least_ns: int = _PATIENCE_NS_MIN) -> int:
+        """Return how long a request may wait, if these attempts show the healthy system."""
+        slowest = float(self.list_latencies().max(initial=0))
+        return max(least_ns, round(_PATIENCE_FACTOR * 1e9 * slowest))
 
     def measure(self, begin_ns: int, end_ns: int) -> Service:
         """Return the service that the attempts which began in the interval got within it."""
@@ -165,21 +195,22 @@ class Attempts:
         if not len(some):
             return Service()
         has_ended = some.ended_ns <= end_ns
-        is_answer = has_ended & (some.result <= DECLINE)
+        is_answer = some.is_answered(end_ns)
         answers_ns = np.sort(some.ended_ns[is_answer])
         successes_ns = some.ended_ns[has_ended & (some.result == SUCCESS)]
         latencies = np.sort(some.list_latencies(end_ns))
-        unanswered_ns = some.began_ns[~is_answer & (some.result != UNCOUNTED)]
-        next_answers_ns = np.append(answers_ns, end_ns)[answers_ns.searchsorted(unanswered_ns)]
+        is_unanswered = ~is_answer & (some.result != UNCOUNTED)
+        onsets_ns = some.began_ns[is_unanswered | some.is_unserved(end_ns)]
+        next_answers_ns = np.append(answers_ns, end_ns)[answers_ns.searchsorted(onsets_ns)]
         return Service(
             attempts=len(some),
             successes=len(successes_ns),
             answers=len(answers_ns),
-            errors=int(np.count_nonzero(has_ended & (some.result == ERROR))),
+            errors=int(np.count_nonzero(some.has_error(end_ns))),
             latency=round(float(latencies[len(latencies) // 2]), 6) if len(latencies) else None,
             first_success=_to_seconds(successes_ns.min() - begin_ns) if len(successes_ns) else None,
             returned=_to_seconds(answers_ns[0] - begin_ns) if len(answers_ns) else None,
-            outage=_to_seconds((next_answers_ns - unanswered_ns).max(initial=0)),
+            outage=_to_seconds((next_answers_ns - onsets_ns).max(initial=0)),
         )
 
     def _group(self, column: NDArray[np.int32], names: Sequence[str | None]) -> dict[str, Attempts]:
@@ -207,7 +238,8 @@ _accounts: WeakKeyDictionary[History, ServiceAccount] = WeakKeyDictionary()
 def get_service_account(history: History) -> ServiceAccount:
     """Return the history's account. It is computed only once."""
     if history not in _accounts:
-        _accounts[history] = ServiceAccount(list_periods(history), _read_attempts(history))
+        periods = list_periods(history)
+        _accounts[history] = ServiceAccount(periods, _fit_patience(_read_attempts(history), periods[0]))
     return _accounts[history]
 
 
@@ -283,6 +315,7 @@ def _read_attempts(history: History) -> Attempts:
     return Attempts(
         began_ns=history.time[operations.invoke],
         ended_ns=np.where(operations.complete >= 0, history.time[operations.complete], NEVER_NS),
+        patience_ns=np.full(len(operations), _PATIENCE_NS_MIN, np.int64),
         result=result,
         is_refused=operations.outcome == FAIL,
         operation=operation,
@@ -293,6 +326,15 @@ def _read_attempts(history: History) -> Attempts:
         nodes=history.nodes,
         codes=[*codes],
     )
+
+
+def _fit_patience(attempts: Attempts, baseline: Period) -> Attempts:
+    """Return the attempts with the patience that each operation's latencies in the baseline call for."""
+    healthy = attempts.within(baseline)
+    patience_ns = np.full(len(attempts.operations), _PATIENCE_NS_MIN, np.int64)
+    for code in np.unique(healthy.operation).tolist():
+        patience_ns[code] = healthy.take(healthy.operation == code).compute_patience_ns()
+    return replace(attempts, patience_ns=patience_ns[attempts.operation])
 
 
 def _name_operations(history: History) -> tuple[NDArray[np.int32], list[str | None]]:

@@ -51,6 +51,7 @@ from splitbrain.harness.history import History, Op
 from splitbrain.harness.support.terminal import inflect
 from splitbrain.harness.verdict import (
     NEVER_SEEN_AGAIN,
+    UNACKNOWLEDGED,
     Evidence,
     Validity,
     Verdict,
@@ -517,6 +518,8 @@ class _SetHistory:
         evidence = self._build_evidence(kind, summary, shown, [element.value for element in elements])
         if kind == "lost":
             evidence.details |= losses
+            if not losses and all(element.row is not None for element in elements):
+                evidence.details[UNACKNOWLEDGED] = True
         else:
             reads = {read.index for element in elements for _, read in element.missing}
             evidence.details["affected"] = sorted(reads)

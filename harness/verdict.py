@@ -82,6 +82,8 @@ BY_NODE = "by node"
 NEVER_RETURNED = "never returned"
 """The key in `Evidence.details` that lists the nodes on which a register's lost value stayed missing."""
 
+UNACKNOWLEDGED = "unacknowledged"
+"""The key in `Evidence.details` that marks a loss of writes which had been read, but never acknowledged."""
 NEVER_SEEN_AGAIN = "never seen again"
 """The key in `Evidence.details` that marks a stale read of a write that no later read has either. It is not
 called lost, because no read has missed it after a recovery."""

@@ -3,8 +3,8 @@
 Rules
 -----
 1. All attempts are judged together, and then those of each operation, of each host, and of each pair.
-2. An attempt is *unserved* if it got an error, if it waited for longer than the bound, or if it hung after
-   nothing had been answered for that long.
+2. A verdict needs more than a slow attempt. Here one is *unserved* if it got an error, if it waited for
+   longer than the bound, or if it hung after nothing had been answered for that long.
 3. An *outage* is a series of unserved attempts without a calm stretch between them. It has the whole bound
    from its own start, so a second election on a busy machine breaks no promise.
 4. Only attempts that began after that deadline count against the system. An earlier one may hang on the lost
@@ -22,7 +22,7 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers.service_account import DECLINE, ERROR, UNCOUNTED, Attempts, get_service_account
+from splitbrain.checkers.service_account import ERROR, UNCOUNTED, UNDER_WAY_NS, Attempts, get_service_account
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.history import History
 
@@ -35,7 +35,6 @@ _CALM_NS, _CALM_ANSWERS = 2_000_000_000, 40
 _STRAY_ERRORS = 4
 _HANG_NS = 1_500_000_000
 """After how long an attempt hangs, unless the system was slow before the faults."""
-_UNDER_WAY_NS = 500_000_000
 _LATEST_ATTEMPTS = 10
 """How many attempts in a row show that the hosts serve again."""
 _REFERENCE_MIN = 20
@@ -86,14 +85,14 @@ class OutageFinder:
         self._counted, self._healthy = counted, counted.take(is_healthy)
         self._by_operation = self._healthy.group_by_operation()
         self._alike = {name for name, some in self._by_operation.items() if _are_hosts_alike(some)}
-        self._hang_ns = max(_HANG_NS, round(3e9 * self._healthy.list_latencies().max(initial=0)))
+        self._hang_ns = self._healthy.compute_patience_ns(_HANG_NS)
 
     def find_outage(self, hosts: Sequence[str], begin_ns: int, end_ns: int) -> Outage | None:
         """Return the broadest proven outage of the interval, or else a suspected one, or None."""
         if end_ns - begin_ns <= self._bound_ns:
             return None
         attempts = self._counted.between(begin_ns, end_ns).on_nodes(hosts)
-        answered_ns = attempts.began_ns[_is_answered(attempts, end_ns)]
+        answered_ns = attempts.began_ns[attempts.is_answered(end_ns)]
         outages = [
             outage
             for subject in self._iter_subjects(attempts)
@@ -105,14 +104,14 @@ class OutageFinder:
         """Return whether the last attempts of the interval were answered, for each host and operation."""
         attempts = self._counted.between(begin_ns, end_ns).on_nodes(hosts)
         for name, some in attempts.group_by_operation().items():
-            if name in self._by_operation and len(some) > 1 and not _is_answered(some, end_ns).any():
+            if name in self._by_operation and len(some) > 1 and not some.is_answered(end_ns).any():
                 return False
         attempts = attempts.take((attempts.ended_ns <= end_ns) | (attempts.began_ns < end_ns - self._hang_ns))
         alike = attempts.of_operations(self._alike)
-        if not all(_is_answered(some, end_ns)[-1] for some in alike.group_by_node().values()):
+        if not all(some.is_answered(end_ns)[-1] for some in alike.group_by_node().values()):
             return False
         return bool(
-            _is_answered(attempts, end_ns).any() and _is_answered(alike, end_ns)[-_LATEST_ATTEMPTS:].all()
+            attempts.is_answered(end_ns).any() and alike.is_answered(end_ns)[-_LATEST_ATTEMPTS:].all()
         )
 
     def find_return_ns(self, hosts: Sequence[str], begin_ns: int, end_ns: int) -> int | None:
@@ -123,18 +122,18 @@ class OutageFinder:
         attempts = self._counted.between(begin_ns, end_ns).on_nodes(hosts).of_operations(self._by_operation)
         missed_ns: list[int] = []
         for name, some in attempts.group_by_operation().items():
-            is_answered, healthy = _is_answered(some, end_ns), self._by_operation[name]
-            is_missed = (some.result == ERROR) & (some.ended_ns <= end_ns)
+            is_answered, healthy = some.is_answered(end_ns), self._by_operation[name]
+            is_missed = some.has_error(end_ns)
             is_missed |= np.minimum(some.ended_ns, end_ns) - some.began_ns > self._hang_ns
             if _compute_error_share(healthy.take(slice(len(healthy) // 2, None))):  # errors are usual
                 is_missed &= np.cumsum(is_answered) == 0
             missed_ns += np.where(is_answered, some.ended_ns, some.began_ns)[is_missed].tolist()
         if not self.is_served_in_the_end(hosts, begin_ns, end_ns):
             return None
-        if len(missed_ns) < _LATE_ATTEMPTS_MIN or max(missed_ns) - begin_ns < _UNDER_WAY_NS:
+        if len(missed_ns) < _LATE_ATTEMPTS_MIN or max(missed_ns) - begin_ns < UNDER_WAY_NS:
             return begin_ns
         # The latest attempts may hang too, which shows only later.
-        return max(missed_ns) if end_ns - max(missed_ns) > self._hang_ns + _UNDER_WAY_NS else None
+        return max(missed_ns) if end_ns - max(missed_ns) > self._hang_ns + UNDER_WAY_NS else None
 
     def _iter_subjects(self, attempts: Attempts) -> Iterator[_Subject]:
         known = attempts.of_operations(self._by_operation) if self._by_operation else attempts
@@ -150,11 +149,11 @@ class OutageFinder:
 
     def _mark_unserved(self, subject: _Subject, begin_ns: int, end_ns: int) -> NDArray[np.bool_]:
         attempts = subject.attempts
-        answers_ns = np.r_[begin_ns, np.sort(attempts.ended_ns[_is_answered(attempts, end_ns)]), end_ns]
+        answers_ns = np.r_[begin_ns, np.sort(attempts.ended_ns[attempts.is_answered(end_ns)]), end_ns]
         following = answers_ns.searchsorted(attempts.began_ns, side="right")
         is_in_silence = attempts.began_ns - answers_ns[following - 1] >= self._bound_ns
         waited_ns = np.minimum(attempts.ended_ns, end_ns) - attempts.began_ns
-        is_unserved: NDArray[np.bool_] = (attempts.result == ERROR) & (attempts.ended_ns <= end_ns)
+        is_unserved: NDArray[np.bool_] = attempts.has_error(end_ns)
         is_unserved |= waited_ns > max(self._bound_ns, self._hang_ns)
         is_unserved |= is_in_silence & (answers_ns[following] - attempts.began_ns > self._hang_ns)
         return is_unserved if subject.are_hosts_alike else is_unserved & is_in_silence
@@ -164,7 +163,7 @@ class OutageFinder:
     ) -> Iterator[Outage]:
         attempts = subject.attempts
         is_unserved = self._mark_unserved(subject, begin_ns, end_ns)
-        is_served = _is_answered(attempts, end_ns) & ~is_unserved
+        is_served = attempts.is_answered(end_ns) & ~is_unserved
         served_ns = attempts.began_ns[is_served]
         times_ns = np.r_[begin_ns, attempts.began_ns[is_unserved]]
         for series_ns in _split_at_calm(times_ns, served_ns, answered_ns):
@@ -214,10 +213,6 @@ def _select_requests(history: History, attempts: Attempts) -> Attempts:
         return attempts.take(history.operations.f[attempts.row] == history.fs.index("submit"))
     contended = attempts.of_operations(CONTENDED)
     return attempts.take(~np.isin(attempts.row, contended.row[contended.has_code(ErrorCode.REFUSED)]))
-
-
-def _is_answered(attempts: Attempts, end_ns: int) -> NDArray[np.bool_]:
-    return (attempts.result <= DECLINE) & (attempts.ended_ns <= end_ns)
 
 
 def _compute_error_share(attempts: Attempts) -> float:

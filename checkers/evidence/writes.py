@@ -52,7 +52,7 @@ class SomeWriteSucceeds(Requirement):
         last = failures[failing[0]]
         sentence = (
             f"No write succeeded{run.after_heal}: each {failing[0]} failed; the last: {last.error}. "
-            "If a healthy system declines so, give it enough stock for the run."
+            "If the system has only run out of something, such as items to sell, start it with more."
         )
         if succeeded:
             sentence += f" If {min(succeeded)} is a write, let `WritesAreSeen` list it."

@@ -602,9 +602,9 @@ class _LinearizabilityCheck:
         else:
             summary = f"Linearizable: {scope} fit{'s' * (operation_count == 1)} one sequential order."
             if (ignored := len(self.history.operations) - operation_count) == 1:
-                summary += " The other one was rejected, or was a read without a response."
+                summary += " The other one neither changed a value nor showed one."
             elif ignored:
-                summary += f" The other {ignored} were rejected, or were reads without a response."
+                summary += f" The other {ignored} neither changed a value nor showed one."
         return Verdict(
             checker=self.checker.name,
             valid=pick_most_severe_validity(validities),

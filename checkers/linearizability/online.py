@@ -392,5 +392,5 @@ def _build_unwritten_value_violation(op: Op, value: Any) -> Violation:
 def _build_violation(op: Op, kind: str, why: str) -> Violation:
     where = "" if op.key is None else f" on key {op.key}"
     by = f"process {op.process}" + (f" on {op.node}" if op.node else "")
-    text = f"{kind.capitalize()}{where}, as the {op.f} of {by} ended as {op.type}: {why}."
+    text = f"{kind.capitalize()}{where}, in the {op.f} of {by}: {why}."
     return Violation(event=op.index, kind=kind, summary=text, key=op.key)

@@ -55,7 +55,11 @@ class Survival:
 
     def explain_unsurvived(self, nodes: Sequence[str], kind: str, value: Any = None) -> str | None:
         """Return why a mixture or a hunt leaves the fault out, or None if one of the nodes survives it."""
-        return None if self.list_survivors(nodes, kind, value) else f"`survives` does not cover {kind}"
+        return (
+            None
+            if self.list_survivors(nodes, kind, value)
+            else f"`survives` does not list the fault `{kind}`"
+        )
 
 
 def list_harms(kind: str, value: Any = None) -> frozenset[str]:

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import re
 from typing import Literal
 
 import msgspec
 
 ErrorKind = Literal["panic", "assertion", "sanitizer", "race", "signal", "exception", "message", "pattern"]
 """A "message" is a plain line that explains an exit. A "pattern" is a match of `LogPatterns.fail`."""
+
+_OPERAND_MAX = 12
 
 
 class LoggedError(msgspec.Struct, kw_only=True, frozen=True):
@@ -43,6 +46,20 @@ class LoggedError(msgspec.Struct, kw_only=True, frozen=True):
         return (
             f"{self.message} (in {self.frame})" if self.frame and self.message != self.name else self.message
         )
+
+    @property
+    def readable_name(self) -> str:
+        """The name, with the operands that it lacks in the middle of the message's words."""
+        place, separator, words = self.name.rpartition(": ")
+        if not separator or words in self.message:
+            return self.name
+        pattern = r"(?: \S+){0,2}? ".join(map(re.escape, words.split()))
+        found = re.search(rf"{pattern}(?: \d+\b)?", self.message)
+        if found is None:
+            return self.name
+        # A long operand, such as a UUID, tells a reader nothing.
+        kept = [word for word in found[0].split() if len(word) <= _OPERAND_MAX or word in words]
+        return f"{place}: {' '.join(kept)}"
 
     @property
     def occurrences(self) -> str:

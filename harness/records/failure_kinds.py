@@ -98,6 +98,7 @@ KINDS: Mapping[str, FailureKind] = {
     "broken-invariant": FailureKind("Broken invariant: {}"),
     "forbidden-log": FailureKind("A node logged a forbidden line: {}"),
     _UNLISTED: FailureKind(""),
+    "sessions:version-numbers": FailureKind("Version numbers contradict the values"),
     "revisions:missed-event": FailureKind("A watch missed an event"),
     "revisions:partial-revision": FailureKind("A watch missed part of a revision"),
     "revisions:duplicate-event": FailureKind("A watch delivered an event twice"),

@@ -10,15 +10,13 @@ from dataclasses import dataclass
 
 from splitbrain.checkers._common.outages import CONTENDED
 from splitbrain.checkers.evidence.operations import classify_operation
-from splitbrain.checkers.service_account import DECLINES, UNSENT
+from splitbrain.checkers.service_account import DECLINES, UNDER_WAY_NS, UNSENT
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.faults.kinds import FaultId, get_fault_kind
 from splitbrain.harness.faults.operations import is_fault_operation, is_fault_start, parse_fault_name
 from splitbrain.harness.history import Op
 from splitbrain.harness.reading.judge.operations import is_write
 
-_OUTAGE_NS_MIN = 500_000_000
-"""An operation that was answered sooner after its first attempt has not been out of service."""
 _STRAY_ATTEMPTS, _STRAY_NS = 2, 3_000_000_000
 """An operation with so few attempts, none of them recent, is too rare to wait for."""
 
@@ -133,7 +131,7 @@ class LiveService:
             if _is_unserved(tallies, now_ns):
                 return None
             answered_ns = min((one.answered_ns for one in tallies if one.answered_ns), default=0)
-            if answered_ns - min(one.first_ns for one in tallies) > _OUTAGE_NS_MIN:
+            if answered_ns - min(one.first_ns for one in tallies) > UNDER_WAY_NS:
                 returned_ns = max(returned_ns, answered_ns)
         return returned_ns
 

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import os
 import shlex
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from contextvars import ContextVar
 from itertools import takewhile
 from pathlib import Path
 
@@ -12,11 +14,24 @@ from splitbrain.harness.records.run import TestRecord
 from splitbrain.harness.store.redaction import HIDDEN, has_named_secret, redact_argument
 
 _READABLE_LENGTH_MAX = 110
+_has_absolute_paths = ContextVar("has_absolute_paths", default=False)
+
+
+@contextmanager
+def use_absolute_paths() -> Iterator[None]:
+    """Keep paths absolute within a block, because their reader is in another directory than this process."""
+    token = _has_absolute_paths.set(True)
+    try:
+        yield
+    finally:
+        _has_absolute_paths.reset(token)
 
 
 def shorten_path(path: Path) -> str:
     """Return the path relative to the current directory if it is inside it, and otherwise absolute."""
     path, here = path.resolve(), Path.cwd()
+    if _has_absolute_paths.get():
+        return os.fspath(path)
     return os.fspath(path.relative_to(here) if path.is_relative_to(here) else path)
 
 

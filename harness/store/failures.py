@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING
 from splitbrain.harness.records.failure_kinds import (
     CRASH,
     KINDS_BY_SOURCE,
+    LOST_WRITE,
     NOT_RECOVERED,
     STALE_READ,
     capitalize,
@@ -32,7 +33,7 @@ from splitbrain.harness.records.failure_kinds import (
     slugify,
 )
 from splitbrain.harness.records.run import ProblemRecord, Results
-from splitbrain.harness.verdict import Evidence, Excuse, Verdict
+from splitbrain.harness.verdict import UNACKNOWLEDGED, Evidence, Excuse, Verdict
 
 if TYPE_CHECKING:
     from splitbrain.harness.history import History
@@ -72,6 +73,9 @@ class Failure:
 
     @property
     def title(self) -> str:
+        """The key's title, unless that claims more than the evidence."""
+        if self.kind == LOST_WRITE and self.evidence and self.evidence.details.get(UNACKNOWLEDGED):
+            return "Writes that had been read were lost"
         return format_title(self.key)
 
     @property

@@ -167,6 +167,17 @@ def choose_title(symptom: str, evidence: str) -> str:
     return (line if "…" in symptom else "") or title
 
 
+def find_own_title(results: Results, key: str) -> str:
+    """Return the title of a run's failure if the key's own would mislead, and otherwise ""."""
+    failure = next((one for one in list_red_failures(results) if one.key == key), None)
+    if failure is None:
+        return ""
+    error = failure.source.error if isinstance(failure.source, ProblemRecord) else None
+    if failure.kind == CRASH and error and error.name == failure.subject:
+        return "" if error.readable_name == error.name else format_title(join_key(CRASH, error.readable_name))
+    return "" if failure.title == format_title(key) else failure.title
+
+
 def _is_allowed(failure: Failure) -> bool:
     if failure.excuse is not None:
         return failure.excuse.kind == "exemption"

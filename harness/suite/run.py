@@ -24,6 +24,7 @@ from splitbrain.harness.store.commands import format_short_command
 from splitbrain.harness.store.coverage import format_coverage_lines, format_hint, format_log_findings
 from splitbrain.harness.store.fallback import format_fallback_notices
 from splitbrain.harness.store.redaction import list_option_secrets
+from splitbrain.harness.store.signatures import find_own_title
 from splitbrain.harness.suite import BRIEF, DIRECTORY
 from splitbrain.harness.suite.gate import describe_standings, read_gate_or_exit
 from splitbrain.harness.suite.starts import record_start, skip_if_start_has_failed
@@ -310,7 +311,7 @@ def explain_failure(
         headline = results.summary
         if results.outcome == "invalid":  # the story has the evidence
             headline = f"{headline.partition(':')[0]}: {build_headline(results)[0]}."
-    headline = f"{format_title(key)}." if key else headline
+    headline = f"{find_own_title(results, key) or format_title(key)}." if key else headline
     lines = [f"{record.name}: {results.outcome}: {headline}", *describe_standings(results.standings)]
     red = next((standing for standing in results.standings if standing.status != "open"), None)
     if alike := red and find_entry_with_other_needs(kept, red):

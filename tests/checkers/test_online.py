@@ -206,7 +206,7 @@ def test_a_stale_read_is_found_as_it_ends(recorded: Recorded) -> None:
     assert violation is not None
     assert (violation.event, violation.kind, violation.key) == (3, "stale read", "x")
     assert violation.summary == (
-        "Stale read on key x, as the read of process 1 on n2 ended as ok: "
+        "Stale read on key x, in the read of process 1 on n2: "
         "the initial value had certainly been overwritten before that read began."
     )
 
@@ -287,7 +287,7 @@ def test_a_set_is_followed_to_the_first_read_that_lacks_what_was_known(recorded:
     )
     violation = follow(OnlineSetChecker(linearizable=True), history.ops)
     assert violation is not None and violation.event == 5
-    assert "1 is missing, though it was known when the read began" in violation.summary
+    assert "it lacks 1, which was in the set before the read began" in violation.summary
     assert follow(OnlineSetChecker(), history.ops) is None
 
 

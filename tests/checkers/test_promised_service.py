@@ -49,7 +49,7 @@ def test_the_summary_says_what_was_served_and_what_was_counted(fails, words):
 def test_a_fault_that_another_one_interrupts_counts_once():
     faults = lose("kill", "n1", 2, 28) + lose("pause", "n2", 10, 20)
     verdict = check(build_history(faults, down(0, 0)), ("one",))
-    assert verdict.summary.startswith("During 1 fault, the rest served")
+    assert verdict.summary.startswith("During 1 fault, the unharmed nodes served")
 
 
 BROKEN = {

@@ -122,7 +122,7 @@ def test_elements_of_several_types_that_one_read_shows_first_are_judged(recorded
         (2, 1, "invoke", "add", "a"), (3, 1, "info", "add", "a"),
     )  # fmt: skip
     verdict = SetFull().check(recorded(*crashed, *read(4, [1, "a"]), *read(6, [1])))
-    assert verdict.evidence[0].details == {"kind": "lost", "elements": ["a"]}
+    assert verdict.evidence[0].details == {"kind": "lost", "elements": ["a"], "unacknowledged": True}
 
 
 def test_empty_reads_among_full_ones_are_pointed_out_and_still_fail(recorded: Recorded) -> None:

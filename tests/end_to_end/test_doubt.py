@@ -104,7 +104,7 @@ def test_a_slow_store_gets_a_low_rate_and_its_failure_shows_the_responses(tmp_pa
     assert record["rate"] < record["capacity"]["rate"] <= 10
     assert f"--rate={record['rate']:g}" in record["command"]
     assert json.loads((path / "scenario.json").read_text())["rate"] == record["rate"]
-    for shown in ("load: The system served", "got: 200 999", "so check s.toml first"):
+    for shown in ("load: The system served", "status and response: 200 999", "so check s.toml first"):
         assert shown in text
     assert "so check s.toml first" in run([*SPLITBRAIN, "check", str(path)], tmp_path).stdout
     page = (path / "report.html").read_text()

@@ -22,6 +22,7 @@ class Request(NamedTuple):
     ended: float = math.inf
     outcome: str = "info"
     code: str = ""
+    f: str = ""
 
     def is_answered_by(self, time):
         return self.ended <= time and (self.outcome == "ok" or self.code in _DECLINES)
@@ -51,7 +52,7 @@ def list_requests(events):
     requests, waiting = [], {}
     for event in (one for one in events if one["process"] != "nemesis"):
         if event["type"] == "invoke":
-            waiting[event["process"]] = Request(event["node"], event["time"])
+            waiting[event["process"]] = Request(event["node"], event["time"], f=event["f"])
         else:
             ending = {"ended": event["time"], "outcome": event["type"], "code": event.get("code", "")}
             requests.append(waiting.pop(event["process"])._replace(**ending))
@@ -89,17 +90,36 @@ def list_polls(events):
     return sorted(((round(at * 1e9), node) for at, node in polls), key=lambda poll: poll[0])
 
 
+class Election(NamedTuple):
+    at: int
+    until: float
+    """When the node itself gave up the lead."""
+    node: str
+    term: int
+
+
 def list_elections(trace):
-    """Return when each term's leader was elected, when it gave up, and its name."""
-    elections = {}
+    elections, leading = [], {}
     for step in trace:
-        at = round(step["at"] * 1e9)
-        if step.get("role") == "leader":
-            elections.setdefault(step["term"], [at, math.inf, step["node"]])
-        elif step.get("role") or step.get("ended"):
-            for one in (one for one in elections.values() if one[2] == step["node"]):
-                one[1] = min(one[1], at)
-    return [*elections.values()]
+        at, node, is_leader = round(step["at"] * 1e9), step["node"], step.get("role") == "leader"
+        if node in leading and (step.get("role") or step.get("ended")):
+            if is_leader and elections[leading[node]].term == step["term"]:
+                continue
+            place = leading.pop(node)
+            elections[place] = elections[place]._replace(until=at)
+        if is_leader:
+            leading[node] = len(elections)
+            elections.append(Election(at, math.inf, node, step["term"]))
+    return elections
+
+
+def list_logged_terms(directory):
+    """Return each node and term for which the node has logged that it leads."""
+    return {
+        (log.parent.name, int(term))
+        for log in directory.glob("nodes/*/log")
+        for term in re.findall(r"entering leader state: term (\d+)", log.read_text())
+    }
 
 
 def is_shown_as(text, nanoseconds):
@@ -140,6 +160,8 @@ class Recount:
         trace = directory / "protocol.jsonl"
         self.elections = list_elections(read_lines(trace)) if trace.exists() else None
         self.has_logs = any(directory.glob("nodes/*/log"))
+        self.logged_terms = list_logged_terms(directory)
+        self.problems = json.loads((directory / "verdicts.json").read_text()).get("problems", [])
         self.page = (directory / "report.html").read_text()
         self.checked = Counter()
 
@@ -156,6 +178,9 @@ class Recount:
             self._compare_leaders(fault, cells[2], cells[3])
         self._compare_totals(text)
         self._compare_outage(text)
+        self._compare_two_leaders(text)
+        self._compare_crashes(text)
+        self._compare_failover(text)
         return self.checked
 
     def _expect(self, kind, holds, statement):
@@ -232,17 +257,23 @@ class Recount:
     def _compare_leaders(self, fault, sentence, clauses):
         named = re.findall(r"(n\d+)(?:, | \()the leader", sentence)
         before = re.findall(r"(n\d+) (?:was|stayed) leader", clauses)
-        later = re.findall(rf"(n\d+) (?:became|was named) leader after ({DURATION})", clauses)
+        later = re.findall(
+            rf"(n\d+) (?:became a second|became|was named) leader (?:again )?after ({DURATION})", clauses
+        )
         for node in {*named, *before}:
             self._expect(
                 "leader", [node] == before and not self._is_dead(node, fault.begin), (sentence, clauses)
             )
         if self.elections is not None:
-            earlier = [one for one in self.elections if one[0] <= fault.begin][-1:]
-            self._expect(
-                "leader", before == [node for _, end, node in earlier if end >= fault.begin], clauses
-            )
-            changes = [(at, node) for at, _, node in self.elections if fault.begin < at < fault.end][:3]
+            earlier = [one for one in self.elections if one.at <= fault.begin]
+            if "led too" in clauses or "Two leaders" in self.page:
+                leading = {one.node for one in earlier if one.until >= fault.begin}
+                told = {*before, *re.findall(r"(n\d+) led too", clauses)}
+                self._expect("leader", told <= leading, clauses)
+            else:
+                expected = [one.node for one in earlier[-1:] if one.until >= fault.begin]
+                self._expect("leader", before == expected, clauses)
+            changes = [(one.at, one.node) for one in self.elections if fault.begin < one.at < fault.end][:3]
             assert len(later) == len(changes), clauses
         elif self.has_logs:  # the history has only polls, which follow an election
             for node, delay in later:
@@ -281,13 +312,56 @@ class Recount:
 
     def _compare_totals(self, text):
         outcomes = Counter(one.outcome for one in self.requests)
+        expected = [len(self.requests), *(outcomes[one] for one in ("ok", "fail", "info"))]
+        facts = re.search(r"Operations ([\d,]+) ([\d,]+) succeeded ([\d,]+) rejected ([\d,]+) with", text)
+        self._expect("count", to_numbers(facts.groups()) == expected, facts[0])
+        if 'id="explanation"' in self.page:  # a failure's story replaces the overview
+            return
         total, rest = re.search(r"([\d,]+) operations in [\d.]+ s: (.*?)\.", text).groups()
-        expected = [len(self.requests), *filter(None, (outcomes[one] for one in ("ok", "fail", "info")))]
+        expected = [*filter(None, expected)]
         self._expect("count", to_numbers([total, *re.findall(r"\d[\d,]*", rest)]) == expected, rest)
         for count in re.findall(r"(\d+) faults? in all", text):
             self._expect("count", int(count) == len(self.faults), "the number of faults")
-        for count in re.findall(r"During (\d+) faults?, the rest served", text):
+        for count in re.findall(r"During (\d+) faults?, the unharmed nodes served", text):
             self._expect("count", int(count) <= len(self.faults), "the faults with service")
+
+    def _compare_two_leaders(self, text):
+        terms = self.logged_terms | {(one.node, one.term) for one in self.elections or ()}
+        shared = [term for term, count in Counter(term for _, term in terms).items() if count > 1]
+        if told := re.search(r"Two leaders: From .*?, (n\d+) and (n\d+) both led term (\d+)", text):
+            self._expect("rivalry", {(told[1], int(told[3])), (told[2], int(told[3]))} <= terms, told[0])
+        elif told := re.search(
+            r"Two leaders: From .*?, (n\d+) led term (\d+) while (n\d+) led term (\d+)", text
+        ):
+            self._expect("rivalry", {(told[1], int(told[2])), (told[3], int(told[4]))} <= terms, told[0])
+        if told:
+            drawn = set(re.findall(r'title="(n\d+) (?:was the leader|led too)"', self.page))
+            assert drawn >= set(re.findall(r"n\d+", told[0]))
+        for term in shared if self.elections else ():
+            first, second, *_ = (one for one in self.elections if one.term == term)
+            assert told or first.until <= second.at, f"the page hides the two leaders of term {term}"
+
+    def _compare_crashes(self, text):
+        crashed = {one["node"] for one in self.problems if one["kind"] == "crash"}
+        for names in re.findall(r"((?:n\d+(?:, | and )?)+) (?:had )?crashed(?:, first at|\.)", text):
+            self._expect("crash", set(self._name_nodes(names)) <= crashed, names)
+        if crashed:
+            assert not re.search(r"raise --rate|Once the system had recovered", text)
+
+    def _compare_failover(self, text):
+        if "No failover was seen during" in text:
+            for fault in (one for one in self.faults if one.value.get("target") == "leader"):
+                others = set(self.nodes) - {_find_victim(fault)}
+                writes = [one for one in self._select(fault, others) if one.f in ("write", "add")]
+                is_served = any(one.outcome == "ok" and one.ended <= fault.end for one in writes)
+                self._expect("failover", not is_served, "the note on the failover")
+
+    def _is_slow(self, request):
+        if request.ended - request.sent <= 1e9:
+            return False
+        healthy = (one for one in self.requests if one.is_answered_by(self.faults[0].requested))
+        slowest = max((one.ended - one.sent for one in healthy if one.f == request.f), default=0)
+        return request.ended - request.sent > 3 * slowest
 
     def _compare_outage(self, text):
         pattern = (
@@ -299,7 +373,9 @@ class Recount:
             for fault in (one for one in self.faults if is_shown_as(at, one.begin)):
                 requests, successes = self._select(fault, nodes), self._list_successes(fault, nodes)
                 answers = [*(one.ended for one in requests if one.is_answered_by(fault.end)), fault.end]
-                unanswered = [one.sent for one in requests if not one.is_answered_by(fault.end)]
+                unanswered = [
+                    one.sent for one in requests if not one.is_answered_by(fault.end) or self._is_slow(one)
+                ]
                 gaps = [min(end for end in answers if end >= sent) - sent for sent in unanswered]
                 outage = (
                     min(successes, default=0) - fault.begin if verb == "succeeded" else max(gaps, default=0)

@@ -197,7 +197,10 @@ class CellBuilder:
             (is_short and not given.fault_duration, f"--time-limit has no room for a fault of {long}"),
             (is_short and column is LONG_OUTAGE, f"--fault-duration is less than {long}"),
             (is_alone and needs_others, "the other services get no faults; add them to `services`"),
-            (not survivors or {*row.nodes} - {*survivors}, f"`survives` does not cover {kind.name}"),
+            (
+                not survivors or {*row.nodes} - {*survivors},
+                f"`survives` does not list the fault `{kind.name}`",
+            ),
             (has_no_peer, f"`survives` covers {kind.name} on no other node"),
             (has_fragile_callers, "`survives` does not cover a kill of its callers"),
             (is_unpromised, "the system promises nothing after a power cut"),

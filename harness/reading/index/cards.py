@@ -7,13 +7,13 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from splitbrain.harness.faults.kinds.narration import join_words
 from splitbrain.harness.reading.index import kept_notes, words
 from splitbrain.harness.reading.index.bugs import Bug
 from splitbrain.harness.reading.index.digests import RunSummary
 from splitbrain.harness.reading.index.ended_waits import EndedWait, list_ended_waits
 from splitbrain.harness.reading.index.hunt_doubts import HuntDoubt
 from splitbrain.harness.reading.index.listing import HEADINGS, ListedFailure, Sighting
-from splitbrain.harness.reading.index.stories import read_story_lines
 from splitbrain.harness.reading.index.suggestions import SuggestedCommand, suggest, suggest_reruns
 from splitbrain.harness.reading.index.view import NightView
 from splitbrain.harness.reading.report.formatting import OUTCOME_NAMES
@@ -99,31 +99,49 @@ def _build_failure_card(view: NightView, failure: ListedFailure) -> Card:
             f"It shows in {len(cells)} tests of the table: {'; '.join(cells)}. The explanation is that of "
             "one run, and the others may have other causes. The table links the report of each."
         )
+    if _is_told_by_rerun(failure):
+        paragraphs.append(
+            "The account above is of its smallest rerun, whose numbers differ from the trial's."
+        )
     if failure.status == "open":
         paragraphs += _describe_blind_spots(view, failure)
     elif history:
-        paragraphs.append(words.describe_bug_history(history))
+        # A history also counts the runs in which the key was a consequence, unlike the card's list.
+        is_counted = history.status == "new" and history.seen == history.tried
+        paragraphs.append(words.describe_bug_history(history, with_count=not is_counted))
     if failure.consequences:
         paragraphs.append(f"Likely consequences: {'; '.join(failure.consequences)}.")
     links = _list_links(view, failure.main, "Start with this report")
     if group and group.fails_without_faults and group.control and group.control.folder != failure.main.run:
         links += _link_report(view, str(group.control.folder), "The run without faults")
-    commands = [*suggest_reruns(root, failure.runs, group)] if failure.status != "open" else []
+    told_first = sorted(failure.runs, key=lambda run: run.run != failure.main.run)
+    commands = [*suggest_reruns(root, told_first, group)] if failure.status != "open" else []
     if keep := failure.format_keep_command(root, kept=[tally.kept for tally in view.kept]):
-        commands.append(suggest("Keep it, so that it is no longer red", keep, root / failure.main.run))
+        commands.append(
+            suggest(
+                "Accept it as a known failure, which does not fail later runs", keep, root / failure.main.run
+            )
+        )
+    origin = _describe_origin(view, failure, len(cells))
+    if _is_told_by_rerun(failure):
+        origin += ", told from its smallest rerun"
     since = f"failing since {words.format_day(history.first.night)}" if history else ""
     return Card(
         _add_system(view, failure.main.title, failure.system),
         since if failure.is_unresolved else failure.status,
-        read_story_lines(root, failure.main, may_be_slow=view.has_ended),
+        failure.main.read_story_lines(root, may_be_slow=view.has_ended),
         paragraphs,
         links,
         [(variant.title, _list_links(view, variant, "Report")) for variant in failure.variants],
         failure.keys,
         commands,
         failure.runs,
-        _describe_origin(view, failure, len(cells)) if failure.status != "open" else "",
+        origin if failure.status != "open" else "",
     )
+
+
+def _is_told_by_rerun(failure: ListedFailure) -> bool:
+    return failure.group is not None and failure.main.run != failure.group.example_run_directory
 
 
 def _describe_origin(view: NightView, failure: ListedFailure, cell_count: int) -> str:
@@ -138,7 +156,9 @@ def _describe_origin(view: NightView, failure: ListedFailure, cell_count: int) -
 
 
 def _name_runs(runs: Sequence[RunSummary]) -> str:
-    return f"in {words.name_run(runs[0])}" + f", and {len(runs) - 1} more" * bool(runs[1:])
+    if len(runs) == 1:
+        return f"in {words.name_run(runs[0])}"
+    return f"in {len(runs):,} runs of {join_words([*dict.fromkeys(run.workload for run in runs)])}"
 
 
 def _list_cells(view: NightView, failure: ListedFailure) -> list[str]:
@@ -208,12 +228,14 @@ def _build_doubt_card(view: NightView, bug: Bug) -> Card:
 
 def _build_absent_card(view: NightView, bug: Bug, badge: str, *, is_recent: bool) -> Card:
     root = view.store.root
-    runs = sorted(bug.last_runs, key=lambda run: not (root / run.run / "report.html").exists())
+    latest_first = bug.last_runs[::-1]
+    runs = sorted(latest_first, key=lambda run: not (root / run.run / "report.html").exists())
     last = Sighting(bug.symptom, words.format_bug_title(bug), runs[0].run, runs[0].get_evidence(bug.symptom))
+    last = last.fit_title(root)
     return Card(
         _add_system(view, last.title, bug.system),
         badge,
-        read_story_lines(root, last, may_be_slow=False) if is_recent or bug.status == "fixed" else (),
+        last.read_story_lines(root, may_be_slow=False) if is_recent or bug.status == "fixed" else (),
         [words.describe_bug_history(bug)],
         _list_links(view, last, "Its last report"),
         commands=[*suggest_reruns(root, runs)] if bug.status != "fixed" else (),
@@ -226,7 +248,7 @@ def _build_portability_card(view: NightView, finding: Sighting) -> Card:
     return Card(
         finding.title,
         "not red",
-        read_story_lines(view.store.root, finding, may_be_slow=view.has_ended),
+        finding.read_story_lines(view.store.root, may_be_slow=view.has_ended),
         ["It needs a state of the disk that POSIX permits, but neither ext4 nor XFS produces."],
         _list_links(view, finding, "Start with this report"),
     )

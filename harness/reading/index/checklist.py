@@ -94,9 +94,14 @@ class ChecklistTable:
         return [f"{cell.column} on {cell.row}" for cell in self.cells if cell.status == "not tried"]
 
     def format_counts(self) -> str:
-        """Return a phrase such as "7 passed, 1 failed, 2 not tried"."""
+        """Return a phrase such as "7 passed, 1 failed, 2 still to be tried"."""
         counts = Counter(cell.status for cell in self.cells)
-        phrases = {"finding": "with a finding", "no verdict": "without a verdict"}
+        phrases = {
+            "finding": "with a finding",
+            "no verdict": "without a verdict",
+            "not tested": "that could not be tested",
+            "not tried": "still to be tried",
+        }
         present = [status for status in get_args(Status) if counts[status]]
         return ", ".join(f"{counts[status]} {phrases.get(status, status)}" for status in present)
 

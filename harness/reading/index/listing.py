@@ -5,15 +5,16 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from splitbrain.harness.reading.index.bugs import Bug
 from splitbrain.harness.reading.index.digests import RunSummary
 from splitbrain.harness.reading.index.failures import FailureGroup
 from splitbrain.harness.reading.index.problems import list_cause_standings, rank_problem
+from splitbrain.harness.reading.index.stories import read_own_title, read_short_story
 from splitbrain.harness.reading.kept.matching import describe_other_needs, find_entry_with_other_needs
-from splitbrain.harness.records.failure_kinds import format_title
+from splitbrain.harness.records.failure_kinds import CRASH, format_title, get_kind
 from splitbrain.harness.records.standings import KeptRecord, Standing, Status
 from splitbrain.harness.store import FAILED, StoreError, repeats
 from splitbrain.harness.store.commands import shorten_path
@@ -38,6 +39,16 @@ class Sighting:
 
         return find_issue(root / self.run, self.key)
 
+    def read_story_lines(self, root: Path, *, may_be_slow: bool) -> list[str]:
+        """Return the promise, the faults and the proof, or else the evidence alone."""
+        lines = read_short_story(root / self.run, self.key, may_be_slow=may_be_slow).lines
+        return lines or [*filter(None, [self.evidence])]
+
+    def fit_title(self, root: Path) -> Sighting:
+        """Return the sighting with a title that fits its run's evidence."""
+        own = read_own_title(root / self.run, self.key)
+        return replace(self, title=self.title.replace(format_title(self.key), own)) if own else self
+
 
 @dataclass(slots=True)
 class ListedFailure:
@@ -53,6 +64,8 @@ class ListedFailure:
     group: FailureGroup | None = None
     history: Bug | None = None
     runs: list[RunSummary] = field(default_factory=list)
+    shared_evidence: str = ""
+    """Why the failures of runs outside a hunt are listed as one, if they have several keys."""
 
     @property
     def status(self) -> Status:
@@ -75,7 +88,8 @@ class ListedFailure:
         """Say how often the failure showed, and what its reruns have found."""
         if self.group is None:
             tested = dict.fromkeys(f"{run.system} {run.version}".rstrip() for run in self.runs)
-            return f"In {pluralize(len(self.runs), 'run')} of {'; '.join(tested)}."
+            counted = f"In {pluralize(len(self.runs), 'run')} of {'; '.join(tested)}."
+            return f"{counted} {self.shared_evidence}".rstrip()
         if self.status == "open":
             return self.group.description
         group = self.group
@@ -117,7 +131,9 @@ def build_hunt_failure(group: FailureGroup, root: Path) -> ListedFailure:
     """Return the entry for one problem of a hunt."""
     members = group, *group.variants
     main, *variants = (
-        Sighting(part.name, part.title, part.find_best_run(root).relative_to(root).as_posix(), part.evidence)
+        Sighting(
+            part.name, part.title, part.find_best_run(root).relative_to(root).as_posix(), part.evidence
+        ).fit_title(root)
         for part in members
     )
     in_reruns = {key: runs[0] for part in members for key, runs in part.others.items()}
@@ -140,12 +156,46 @@ def list_night_failures(
     for run in sorted(failed.values(), key=lambda run: not (root / run.run).is_dir()):
         if run.run not in hunted:
             for cause in list_cause_standings(run.list_causes(), run.standings):
-                _add_run(listed, run, cause)
+                _add_run(listed, root, run, cause)
     histories = {(bug.system, bug.symptom): bug for bug in bugs}
     for failure in listed:
         system = next((run.system for run in failure.runs), failure.system)
         failure.history = histories.get((system, failure.main.key))
-    return sorted(listed, key=lambda failure: rank_problem(failure.status, failure.keys))
+    listed.sort(key=lambda failure: rank_problem(failure.status, failure.keys))
+    return _merge_by_shared_evidence(root, listed)
+
+
+def _merge_by_shared_evidence(root: Path, failures: Sequence[ListedFailure]) -> list[ListedFailure]:
+    """Make each new failure a variant of an earlier one whose evidence it shares."""
+    merged: list[ListedFailure] = []
+    for failure in failures:
+        for first in merged:
+            if evidence := _describe_shared_evidence(root, first, failure):
+                first.variants = [*first.variants, failure.main]
+                first.keys = [*dict.fromkeys([*first.keys, *failure.keys])]
+                first.runs += [run for run in failure.runs if run not in first.runs]
+                if evidence not in first.shared_evidence:
+                    first.shared_evidence = f"{first.shared_evidence} {evidence}".strip()
+                break
+        else:
+            merged.append(failure)
+    return merged
+
+
+def _describe_shared_evidence(root: Path, first: ListedFailure, second: ListedFailure) -> str:
+    """Say why two failures may be one bug, or return "". A hunt has merged its own failures."""
+    pair = first, second
+    if any(one.group or one.status != "new" for one in pair) or first.is_unresolved != second.is_unresolved:
+        return ""
+    if len({(run.system, run.version) for one in pair for run in one.runs}) > 1:
+        return ""
+    stories = (read_short_story(root / one.main.run, one.main.key, may_be_slow=False) for one in pair)
+    if all(story.has_two_leaders for story in stories):
+        return "Its variants may be one bug: their reports show two leaders at once."
+    are_crashes = all(get_kind(one.main.key) == CRASH for one in pair)
+    if are_crashes and (first.main.key in second.keys or second.main.key in first.keys):
+        return "Its crashes may be one bug: they occurred together in a run."
+    return ""
 
 
 def list_portability_findings(root: Path, runs: Iterable[str]) -> list[Sighting]:
@@ -160,7 +210,7 @@ def list_portability_findings(root: Path, runs: Iterable[str]) -> list[Sighting]
     return [*findings.values()]
 
 
-def _add_run(listed: list[ListedFailure], run: RunSummary, cause: Standing) -> None:
+def _add_run(listed: list[ListedFailure], root: Path, run: RunSummary, cause: Standing) -> None:
     """Add a run to the entry of its cause, or to a new one."""
     match = cause.status, cause.name
     for failure in listed:
@@ -170,7 +220,7 @@ def _add_run(listed: list[ListedFailure], run: RunSummary, cause: Standing) -> N
             break
     else:
         evidence = run.get_evidence(cause.key) if cause.key in run.list_causes() else ""
-        main = Sighting(cause.key, choose_title(cause.key, evidence), run.run, evidence)
+        main = Sighting(cause.key, choose_title(cause.key, evidence), run.run, evidence).fit_title(root)
         listed.append(failure := ListedFailure(run.system, cause, main, [cause.key], len(run.symptoms) > 1))
     foreign = {other.key for other in run.standings if (other.status, other.name) != match}
     failure.keys += [key for key in run.symptoms if key not in foreign and key not in failure.keys]

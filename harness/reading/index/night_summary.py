@@ -54,8 +54,9 @@ def format_night_summary(
     topics = [undecided, untried, terminal.list_kept_notes(view.kept), doubts, progress]
     # A gap's advice is meant for a single run. A night chooses most of its runs' options itself.
     gaps = [remark for remark in view.remarks if remark.label == NOT_TESTED]
-    advised = [] if is_verbose else [gap for gap in gaps if _OPTION.search(gap.sentence)]
-    topics.append([remark.format_note(view.store.root) for remark in view.remarks if remark not in advised])
+    # Beside a failure, all gaps are only counted.
+    counted = [] if is_verbose else [gap for gap in gaps if blocks or _OPTION.search(gap.sentence)]
+    topics.append([remark.format_note(view.store.root) for remark in view.remarks if remark not in counted])
     topics += [[*chain(*notes)] for notes in of_hunts]
     topics.append(terminal.list_portability_notes(view.store.root, view.portability_findings))
     head = terminal.wrap(f"{word}. {why}", 3)
@@ -65,10 +66,12 @@ def format_night_summary(
         topics.insert(
             0, [terminal.wrap(f"{claim.status.capitalize()}: {claim.sentence}") for claim in others]
         )
-    if advised or gaps[1:]:
+    if counted or gaps[1:]:
         head.append(f"The page lists {pluralize(len(gaps), 'thing')} that single runs did not test.")
     tables = [partial(format_checklist, table, view.store.root, title) for title, table in view.checklists]
-    lines = [*terminal.format_screen(head, blocks, topics, tables, is_verbose=is_verbose)]
+    lines = [
+        *terminal.format_screen(head, blocks, topics, tables, is_verbose=is_verbose, are_blocks_first=True)
+    ]
     if is_verbose or view.judgement.objections or len(lines) <= _PASSING_LINES:
         return lines
     # Even caveats must now compete for the room, and a table shrinks to its counts.

@@ -64,9 +64,9 @@ def render_night_page(view: NightView, *, within: bool, live: bool = False) -> s
         sections=sections,
         has_earlier=bool(earlier),
         first=[
-            (heading, card)
+            (heading, number, card)
             for heading, some in sections.items()
-            for card in some
+            for number, card in enumerate(some, 1)
             if card.origin and not (within and heading in (cards.EARLIER, cards.NOT_SEEN))
         ],
         claims_heading=format_claim_counts(view.claims),

@@ -33,6 +33,7 @@ from splitbrain.harness.reading.index.view import build_night_view
 from splitbrain.harness.reading.report import issue_files
 from splitbrain.harness.reading.report.run_files import load
 from splitbrain.harness.store import StoreError, paths
+from splitbrain.harness.store.commands import use_absolute_paths
 from splitbrain.harness.store.public_files import PublicFiles
 
 HOST = "127.0.0.1"
@@ -56,9 +57,9 @@ class PageCache:
         with self._lock:
             began = time.monotonic()
             if self._made is None or began > self._good_until:
-                text = render_night_page(
-                    build_night_view(nights.read_store(self.root)), within=False, live=True
-                )
+                with use_absolute_paths():
+                    view = build_night_view(nights.read_store(self.root))
+                    text = render_night_page(view, within=False, live=True)
                 tag = hashlib.sha256(text.encode()).hexdigest()[:32]
                 # The page includes its own ETag, to poll for a newer one.
                 self._made = f'"{tag}"', text.replace('data-live=""', f'data-live="{tag}"', 1).encode()
@@ -186,7 +187,8 @@ class _Handler(SimpleHTTPRequestHandler):
 
     def _send_report(self, directory: Path) -> None:
         try:
-            self._send_html(report.render_page(load(directory)).encode())
+            with use_absolute_paths():
+                self._send_html(report.render_page(load(directory)).encode())
         except StoreError as error:
             self.send_error(HTTPStatus.INTERNAL_SERVER_ERROR, explain=str(error))
 

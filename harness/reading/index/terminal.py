@@ -54,6 +54,7 @@ def format_screen(
     tables: Sequence[Callable[[Detail], Iterable[str]]] = (),
     *,
     is_verbose: bool = False,
+    are_blocks_first: bool = False,
 ) -> Iterator[str]:
     """Yield the head, the notes that fit, and all blocks and tables. The topics take turns for the room."""
     beside_tables = _PASSING_LINES - sum(len([*format_table("least")]) + 1 for format_table in tables)
@@ -70,11 +71,12 @@ def format_screen(
                 omitted += 1
     top = [*head, *[""] * any(shown), *(line for lines in shown for line in lines)]
     top += [f"The page has {pluralize(omitted, 'more note')}."] * bool(omitted)
-    yield from top
+    body: list[str] = []
     for block in blocks:
         if len(blocks) <= room or is_verbose or (block is blocks[0] and any(shown)):
-            yield ""
-        yield from block
+            body.append("")
+        body += block
+    yield from [*head, *body, *top[len(head) :]] if are_blocks_first else [*top, *body]
     for format_table in tables:
         table = [*format_table("all" if is_verbose else "usual")]
         if not is_verbose and len(top) + len(tables) * (len(table) + 1) > _PASSING_LINES:

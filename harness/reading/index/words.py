@@ -223,12 +223,12 @@ def count_standing_failures(count: int) -> str:
     return f"{pluralize(count, 'earlier failure')} still {'stands' if count == 1 else 'stand'}"
 
 
-def describe_bug_history(bug: Bug) -> str:
+def describe_bug_history(bug: Bug, *, with_count: bool = True) -> str:
     """Say when and how often a bug was seen, and when its test has passed."""
     sentences = [f"{'Back again' if bug.status == 'back' else 'First seen'} {_format_occasion(bug.first)}."]
     if bug.before is not None:
         sentences.append(f"Before that, its test passed {_format_occasion(bug.before)}.")
-    if bug.tried > 1:
+    if bug.tried > 1 and with_count:
         subject = "It is flaky, and" if bug.seen < bug.tried else "It"
         sentences.append(
             f"{subject} failed {bug.seen} of {bug.tried} runs, last {_format_occasion(bug.last)}."
@@ -329,10 +329,18 @@ def format_run_label(run: RunSummary) -> str:
     return ", ".join(filter(None, (run.workload, run.nemesis, run.options)))
 
 
-def name_run(run: RunSummary) -> str:
-    """Return a run's short label and its time: "set, partition (2026-03-04 22:01)"."""
+def name_run(run: RunSummary, others: Sequence[RunSummary] = ()) -> str:
+    """Return a run's short label and its time: "set, partition (2026-03-04 22:01)".
+
+    The seconds follow if one of `others` has the same label and began in the same minute.
+    """
     label = textwrap.shorten(format_run_label(run), _LABEL_LENGTH_MAX, placeholder=" …")
-    return f"{label} ({format_date_and_time(run.start_timestamp)})"
+    stamp = run.start_timestamp
+    time = format_date_and_time(stamp)
+    twins = (one for one in others if one.run != run.run and one.start_timestamp[:13] == stamp[:13])
+    if any(format_run_label(one) == format_run_label(run) for one in twins):
+        time += f":{stamp[13:]}"
+    return f"{label} ({time})"
 
 
 def format_metric(name: str, value: float | None) -> str:

@@ -1,7 +1,8 @@
 """States the longest outages during a run's faults and after them. They need not break a promise.
 
-An outage is a second or more in which no request is served, or none of one kind, on a side in the table of
-faults: an unharmed one, if that got requests. Without `-v`, the terminal states outages from 5 s on.
+`checkers.service_account` defines an outage. One of a second or more is stated, for all requests or those of
+one kind, on a side in the table of faults: an unharmed one, if that got requests. Without `-v`, the terminal
+states outages from 5 s on.
 """
 
 from __future__ import annotations
@@ -9,9 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
-from msgspec import structs
-
-from splitbrain.checkers.service_account import DECLINE, Attempts, Service
+from splitbrain.checkers.service_account import Attempts, Service
 from splitbrain.checkers.service_record import PeriodRecord, read_periods, select_requests
 from splitbrain.harness.faults.kinds.narration import quote
 from splitbrain.harness.history import History
@@ -38,7 +37,7 @@ class _Downtime(NamedTuple):
 def describe_downtime(history: History, rows: Sequence[FaultRow]) -> str:
     """Return a sentence on the longest outage, and one that counts the others, or ""."""
     requests = select_requests(history)
-    served = requests.take(requests.result <= DECLINE).group_by_operation().keys()
+    served = requests.take(requests.is_answered()).group_by_operation().keys()
     found = [one for row in rows if row.span and (one := _find_downtime(row.span, row.sides, served))]
     # The outage under a fault in the background is usually that of another one.
     found = [downtime for downtime in found if not downtime.span.is_ambient] or found
@@ -63,13 +62,16 @@ def measure_longest_outage(results: Results) -> float:
     return max(outages, default=0.0)
 
 
-def describe_downtime_after_heals(results: Results | None, spans: Sequence[FaultSpan]) -> str:
+def describe_downtime_after_heals(
+    history: History, results: Results | None, spans: Sequence[FaultSpan]
+) -> str:
     """Return a sentence on the longest outage after a heal, or ""."""
     periods = read_periods(results.verdicts if results else ())
+    requests = select_requests(history)
     found = [
         (period, *outage)
         for period in periods
-        if period.kind == "recovery" and (outage := _find_healed_outage(period, periods[0]))
+        if period.kind == "recovery" and (outage := _find_healed_outage(requests, period, periods[0]))
     ]
     if not found:
         return ""
@@ -80,36 +82,30 @@ def describe_downtime_after_heals(results: Results | None, spans: Sequence[Fault
     return f"{when}, no {subject} was served for {format_duration(seconds)}."
 
 
-def _find_healed_outage(period: PeriodRecord, baseline: PeriodRecord) -> tuple[str, float] | None:
+def _find_healed_outage(
+    requests: Attempts, period: PeriodRecord, baseline: PeriodRecord
+) -> tuple[str, float] | None:
     """Return the subject and length of an outage: of all requests, or of those that did not recover."""
+    end_ns = round((period.at + period.seconds) * 1e9)
+    sent = requests.between(round(period.at * 1e9), end_ns)
     asked = [node for node, own in period.by_node.items() if own.attempts]
     via = f" via {outages.join_nodes(asked)}" if 0 < len(asked) < len(baseline.by_node) else ""
-    services = {f"request{via}": period.service}
+    subjects = [(f"request{via}", period.service, sent)]
     if period.recovery != "recovered":
         for name, own in period.by_operation.items():
             if baseline.by_operation.get(name, Service()).answers:
-                services[quote(name)] = own
+                subjects.append((quote(name), own, sent.of_operations([name])))
         for node, own in period.by_node.items():
             if baseline.by_node.get(node, Service()).answers:
-                services[f"request via {node}"] = own
-    found = [(subject, own.outage) for subject, own in services.items() if own.errors >= outages.ATTEMPTS_MIN]
+                subjects.append((f"request via {node}", own, sent.on_nodes([node])))
+    found = [(subject, own.outage) for subject, own, some in subjects if _has_outage(some, end_ns)]
     seconds_min = max([_HEALED_SECONDS_MIN, *(seconds / 2 for _, seconds in found)])
     return next(((subject, seconds) for subject, seconds in found if seconds >= seconds_min), None)
 
 
-def _measure_first_wait(span: FaultSpan, requests: Attempts, service: Service) -> float:
-    """Return for how long requests waited for the fault's first answer, or 0 if that was not unusual.
-
-    `Service.outage` leaves out the requests that waited for a new leader, and were then answered.
-    """
-    if service.returned is None or not service.successes:
-        return 0.0
-    answered = span.begin + service.returned
-    waiting = requests.between(round(span.begin * 1e9), round(answered * 1e9))
-    if len(waiting) < outages.ATTEMPTS_MIN:
-        return 0.0
-    seconds = answered - int(waiting.began_ns[0]) / 1e9
-    return seconds if seconds > 2 * (service.latency or 0.0) else 0.0
+def _has_outage(requests: Attempts, end_ns: int) -> bool:
+    """Return whether enough of the requests went unserved to speak of an outage."""
+    return int(requests.is_unserved(end_ns).sum()) >= outages.ATTEMPTS_MIN
 
 
 def _find_downtime(span: FaultSpan, sides: Sequence[Side], operations: Collection[str]) -> _Downtime | None:
@@ -120,12 +116,11 @@ def _find_downtime(span: FaultSpan, sides: Sequence[Side], operations: Collectio
         return None
     service, candidates = side.service, []
     via = f" via {outages.join_nodes(side.nodes)}" * (len(asked) > 1)
-    if service.attempts - service.answers >= outages.ATTEMPTS_MIN or not service.answers:
+    end_ns = round(span.stopped * 1e9)
+    if _has_outage(side.requests, end_ns) or not service.answers:
         candidates.append(_Downtime(span, f"request{via}", service))
-    if wait := _measure_first_wait(span, side.requests, service):
-        candidates.append(_Downtime(span, f"request{via}", structs.replace(service, outage=wait)))
     for name, attempts in side.requests.group_by_operation().items() if service.answers else ():
-        own = attempts.measure(round(span.begin * 1e9), round(span.stopped * 1e9))
+        own = attempts.measure(round(span.begin * 1e9), end_ns)
         if name in operations and own.errors >= max(_OPERATION_ERRORS_MIN, own.answers):
             candidates.append(_Downtime(span, f"{quote(name)}{via}", own))
     longest = max((one.service.outage for one in candidates), default=0.0)

@@ -44,7 +44,7 @@ def describe_load(test: TestRecord, results: Results, history: History | None = 
 def describe_expectation(test: TestRecord | None, results: Results) -> str:
     """Return the promise that the failure broke. A crash or an outage breaks none of the workload's."""
     if results.outcome == "crashed":
-        return "A node does not exit by itself, and it starts again after it was stopped."
+        return "A node that has been started keeps running until it is stopped."
     if results.outcome == "no liveness":
         if has_script_failed(results):
             return "What the test waits for happens within the timeout of that wait."

@@ -35,7 +35,7 @@ from splitbrain.harness.reading.report.findings import (
 )
 from splitbrain.harness.reading.report.formatting import format_duration, format_seconds, format_value
 from splitbrain.harness.reading.report.key_faults import choose_key_faults
-from splitbrain.harness.reading.report.leaders import DEPOSED, LEADER
+from splitbrain.harness.reading.report.leaders import DEPOSED, LEADER, RIVAL
 from splitbrain.harness.reading.report.run_files import StoredRun
 from splitbrain.harness.records.system_files import is_system_file
 
@@ -249,7 +249,7 @@ class _FindingExplainer:
             order = f"began {format_duration(at - span.begin)} before {event}"
         role = LEADER if span.has_hit_leader else self._roles.find_role(span.victim or "", span.requested)
         later_role = self._roles.find_role(span.victim or "", min(span.end, at)) if at >= span.begin else ""
-        if role == LEADER and later_role not in ("", LEADER):
+        if role == LEADER and later_role not in ("", LEADER, RIVAL):
             role += ", and was deposed meanwhile"
         victim = f" ({span.victim} was {role})" if role else ""
         end = "the end" if math.isinf(span.end) else format_seconds(span.end)

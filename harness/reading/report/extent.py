@@ -13,7 +13,7 @@ from splitbrain.harness.reading.report.story import Analysis
 from splitbrain.harness.records.failure_kinds import CRASH, format_title, get_kind
 from splitbrain.harness.store import Results
 from splitbrain.harness.store.anomalies import ClassifiedAnomaly, list_deciding_problems, rank_anomalies
-from splitbrain.harness.store.signatures import list_keys
+from splitbrain.harness.store.signatures import find_own_title, list_keys
 from splitbrain.harness.support.terminal import pluralize
 
 
@@ -54,7 +54,9 @@ def list_other_failures(analysis: Analysis) -> list[str]:
     if results is None or subject is None or analysis.story is None:
         return []
     titles = (
-        f"{_name_crashed_nodes(results)} crashed" if get_kind(key) == CRASH else format_title(key)
+        f"{_name_crashed_nodes(results)} crashed"
+        if get_kind(key) == CRASH
+        else find_own_title(results, key) or format_title(key)
         for key in list_keys(results)
         if get_kind(key) != CRASH or subject.outcome != "crashed"
     )

@@ -3,7 +3,8 @@
 Rules
 -----
 1. A fault's counts are of the requests that began between its effect and its stop.
-2. A node *did not serve* if it answered nothing, and a request to it failed or waited for half of the fault.
+2. A node *did not serve* if it answered nothing, and a request to it was unserved
+   (`checkers.service_account`).
 3. Only a node that did not serve in the fault's second half can serve *again*, with its next success.
 4. If the clients choose their servers themselves, the history does not show which node served.
 """
@@ -17,7 +18,7 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from splitbrain.checkers.service_account import DECLINE, ERROR, NEVER_NS, SUCCESS, Attempts, Service
+from splitbrain.checkers.service_account import NEVER_NS, SUCCESS, Attempts, Service
 from splitbrain.checkers.service_record import select_requests
 from splitbrain.harness.faults.kinds import get_fault_kind
 from splitbrain.harness.history import History
@@ -68,7 +69,7 @@ class FaultService:
         during, sides = self._requests.between(begin_ns, end_ns), []
         for name, nodes, is_unharmed in (group for group in groups if group[1] and self._by_node):
             own = during.on_nodes(nodes)
-            served, silent = (sorted(some) for some in _divide_nodes(own, begin_ns, end_ns, begin_ns))
+            served, silent = (sorted(some) for some in _divide_nodes(own, begin_ns, end_ns))
             is_split = served and silent and not self._is_routed
             note = f"{join_nodes(served)} served, but {join_nodes(silent)} did not" if is_split else ""
             sides.append(Side(name, nodes, own.measure(begin_ns, end_ns), is_unharmed, note, own))
@@ -103,7 +104,7 @@ class FaultService:
     def _list_stopped_nodes(self, span: FaultSpan) -> list[str]:
         begin_ns, end_ns, kind = round(span.begin * 1e9), round(span.end * 1e9), get_fault_kind(span.kind)
         during = self._requests.between(begin_ns, end_ns)
-        served, stopped = _divide_nodes(during, begin_ns, end_ns, (begin_ns + end_ns) // 2)
+        served, stopped = _divide_nodes(during, (begin_ns + end_ns) // 2, end_ns)
         if kind.kills or kind.pauses:  # their clients may have sent nothing meanwhile
             stopped |= (span.hit_nodes & self._by_node.keys()) - served
         return sorted(stopped)
@@ -122,10 +123,8 @@ def _describe_delay(span: FaultSpan, at: float, next_start: float) -> str:
     return f"{format_duration(at - span.end)} after {since}" + f", once {other} had begun" * (next_start < at)
 
 
-def _divide_nodes(requests: Attempts, begin_ns: int, end_ns: int, since_ns: int) -> tuple[set[str], set[str]]:
+def _divide_nodes(requests: Attempts, since_ns: int, end_ns: int) -> tuple[set[str], set[str]]:
     """Return the nodes that served, and those that did not, in the part of a fault from `since_ns` on."""
     requests = requests.take(requests.ended_ns >= since_ns)
-    has_ended = requests.ended_ns <= end_ns
-    is_unserved = np.where(has_ended, requests.result == ERROR, requests.began_ns <= (begin_ns + end_ns) // 2)
-    served = requests.take(has_ended & (requests.result <= DECLINE)).collect_nodes()
-    return served, requests.take(is_unserved).collect_nodes() - served
+    served = requests.take(requests.is_answered(end_ns)).collect_nodes()
+    return served, requests.take(requests.is_unserved(end_ns)).collect_nodes() - served

@@ -42,7 +42,7 @@ class FaultSpan:
     """A noun phrase, such as "pause of n2"."""
     is_action: bool
     leaders: tuple[LeaderPeriod, ...] = ()
-    """The leader of each datacenter when it hit, as far as that is known."""
+    """The leader of each group that it concerns when it hit, as far as that is known."""
     mechanism: str = ""
     """A sentence that says what the fault did, if its name does not."""
     is_confirmed: bool = True
@@ -187,6 +187,8 @@ def _build_span(fault: Fault, nodes: Sequence[str], narrator: FaultNarrator, lea
                 node for node in ends if node == fault.leaders[0][1] and not leaders.is_dead(node, begin)
             ]
             leads = leaders.list_at_fault(requested, begin, named)
+    targets = {fault.victim} if fault.victim else {*hit, *ends}
+    leads = [one for one in leads if leaders.is_concerned(one.node, targets)]
     concerned = sorted((one.node for one in leads), key=lambda node: (node != fault.victim, node not in hit))
     return FaultSpan(
         requested=requested + delay,

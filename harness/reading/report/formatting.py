@@ -351,7 +351,7 @@ def describe_side(side: Mapping[str, Any]) -> str:
     """Name a group of nodes in a fault's statistics, as in "the majority (n1 n2 n3)"."""
     nodes, name = format_nodes(side["nodes"]) or "no node", side["side"]
     text = _SIDES[name].format(nodes=nodes) if name in _SIDES else f"{name} ({nodes})"
-    return f"{text} with {format_nodes(side['down'])} down meanwhile" if "down" in side else text
+    return f"{text} with {format_nodes(side['down'])} stopped by a fault" if "down" in side else text
 
 
 def format_fault_name(fault: Mapping[str, Any]) -> str:

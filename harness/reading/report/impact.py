@@ -2,7 +2,7 @@
 
 Rules
 -----
-1. A request is *disturbed* if it got an error, took far longer than any before the faults, or was declined
+1. A request is *disturbed* if it got an error, was slow (`checkers.service_account`), or was declined
    although its operation had never been. The errors that an operation also had before do not count.
 2. Clients of a dead node always see errors. If other nodes get requests too, only those count.
 3. The time until the service was back is the one that the checker "service" has stored.
@@ -38,9 +38,8 @@ from splitbrain.harness.store.signatures import list_allowed_keys, list_keys, li
 
 _ERRORS, _HUNG, _SLOW, _DECLINED, _SERVED = range(5)
 """The states of a request. The first four are in the order of `Symptom`."""
-_HANG_SECONDS_MIN = 1.0
 _EXCESS_FACTOR = 3
-"""By what factor a latency, or a share of errors, must exceed that before the faults."""
+"""By what factor a share of errors must exceed that before the faults."""
 _MOST = 0.8
 _AFTERMATH_SECONDS = 5.0
 """For how long after the recovery a disturbed request is still put down to the fault."""
@@ -55,7 +54,7 @@ def measure_impact(history: History, results: Results, project: SetupRecord | No
     requests = select_requests(history)
     requests = requests.take(~requests.has_code(*UNSENT))
     later = requests.between(max(fault.end_ns for fault in faults))
-    is_answered = not later or bool((later.result <= DECLINE).any())
+    is_answered = not later or bool(later.is_answered().any())
     has_outage = any(failure.key == NOT_RECOVERED for failure in list_all_failures(results))
     firsts = [one for at, one in enumerate(faults) if all(old.end_ns < one.begin_ns for old in faults[:at])]
     exits = (problem.node for problem in results.tolerated if any(ended.at for ended in problem.exits))
@@ -121,7 +120,7 @@ def _explain_miss(history: History) -> str:
 def _classify(requests: Attempts, baseline: Attempts, end_ns: int) -> NDArray[np.int8]:
     """Return the state of each request."""
     states = np.full(len(requests), _SERVED, np.int8)
-    seconds = (requests.ended_ns - requests.began_ns) / 1e9
+    is_slow = requests.is_slow() | requests.has_code(ErrorCode.TIMEOUT)
     is_error = (requests.result == ERROR) | requests.has_code(*DOUBTED)
     is_decline = requests.result == DECLINE
     for code in np.unique(requests.operation):
@@ -129,8 +128,6 @@ def _classify(requests: Attempts, baseline: Attempts, end_ns: int) -> NDArray[np
         before = baseline.take(baseline.operation == code)
         if len(before) >= ATTEMPTS_MIN and DECLINE not in before.result and is_decline[is_own].mean() > _MOST:
             states[is_own & is_decline] = _DECLINED
-        limit = max(_HANG_SECONDS_MIN, _EXCESS_FACTOR * before.list_latencies().max(initial=0.0))
-        is_slow = (seconds > limit) | requests.has_code(ErrorCode.TIMEOUT)
         states[is_own & is_slow & ~is_error] = _SLOW
         usual_share = np.count_nonzero(before.result == ERROR) / max(len(before), 1)
         if is_error[is_own].mean() > min(_EXCESS_FACTOR * usual_share, (1 + usual_share) / 2):

@@ -12,7 +12,7 @@ from splitbrain.harness.faults.wording import format_nodes
 from splitbrain.harness.reading.report.fault_spans import FaultSpan
 from splitbrain.harness.reading.report.findings import Finding
 from splitbrain.harness.reading.report.formatting import format_duration, format_seconds
-from splitbrain.harness.reading.report.leaders import DEPOSED, LEADER, Leaders
+from splitbrain.harness.reading.report.leaders import DEPOSED, LEADER, RIVAL, Leaders
 from splitbrain.harness.records.leadership import LeadershipRecord
 
 _UNKNOWN = "not known"
@@ -40,7 +40,7 @@ def describe_contacted_node(finding: Finding, roles: Leaders, leadership: Leader
     notes = [role] if role else []
     if earlier not in ("", role):
         notes.append(f"{earlier} when the operation began")
-    if {role, earlier}.isdisjoint((LEADER, DEPOSED)):
+    if {role, earlier}.isdisjoint((LEADER, DEPOSED, RIVAL)):
         notes.append("it may only have forwarded the request")
     return InvolvedNode(label, finding.client_node, "; ".join(notes))
 

@@ -145,6 +145,8 @@ def render_issue(analysis: Analysis, variants: Sequence[str] = ()) -> str | None
     text.add_paragraph(story.expected)
     text.add_heading("What happened")
     text.add_paragraph(*story.outage)
+    if story.two_leaders:
+        text.add_paragraph(story.two_leaders)
     _add_proof(text, story, run.results)
     _add_nearest_operations(text, run, story)
     _add_other_exits(text, run.results, story)

@@ -59,7 +59,7 @@ def choose_key_faults(
         return KeyFaults(sorted(shown, key=lambda span: get_fault_kind(span.kind).follows_run)[::-1], basis)
     earlier = [one for one in spans if finding is None or one.requested <= finding.detected_at]
     if not earlier:
-        return KeyFaults([], "The failure came before any fault." if spans else "No fault took effect.")
+        return KeyFaults([], "It showed before the first fault began." if spans else "No fault took effect.")
     if repeats and repeats.without_faults == "same failure":
         return KeyFaults([], "No fault is needed: a run without faults failed in the same way.")
     at_requests = [one for one in earlier if one.is_at_request]

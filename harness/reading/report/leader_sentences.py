@@ -9,7 +9,7 @@ from itertools import groupby
 
 from splitbrain.harness.reading.report.fault_spans import FaultSpan
 from splitbrain.harness.reading.report.formatting import format_duration, format_seconds
-from splitbrain.harness.reading.report.leaders import LeaderPeriod, Leaders
+from splitbrain.harness.reading.report.leaders import RIVAL, Leaders
 from splitbrain.harness.reading.report.logs import Log
 from splitbrain.harness.records.leadership import LeadershipRecord
 from splitbrain.harness.store.protocol_trace import ProtocolEvent
@@ -17,48 +17,75 @@ from splitbrain.harness.support.terminal import pluralize
 
 _GROUPS_MAX = 5
 _CHANGES_MAX = 3
-_PROMPT_SECONDS = 0.05
+PROMPT_SECONDS = 0.05
 """A leader that steps down this soon after its successor's election is not late."""
 
 
 def describe_leaders_during(leaders: Leaders, span: FaultSpan) -> list[str]:
-    """Return a clause for each datacenter, such as "n2 was leader, n4 became leader after 1.30 s"."""
-    clauses = {name: _describe_changes(own, span, leaders.is_polled) for name, own in leaders.periods.items()}
+    """Return a clause for each group, such as "n2 was leader, n4 became leader after 1.30 s"."""
+    clauses = {name: _describe_changes(leaders, name, span) for name in leaders.periods}
     return [f"in {name}, {clause}" if name else clause for name, clause in clauses.items() if clause]
 
 
-def _describe_changes(periods: Sequence[LeaderPeriod], span: FaultSpan, is_polled: bool) -> str:
+def _describe_changes(leaders: Leaders, group: str, span: FaultSpan) -> str:
+    periods = sorted((*leaders.periods[group], *leaders.rivals[group]))
+    is_polled = not leaders.has_elections(group)
     before = [one for one in span.leaders if one in periods]
     since = before[0].start if before else span.begin
-    during = [*before, *(one for one in periods if since <= one.start < span.stopped and one not in before)]
+    beside = [one for one in periods if before and one.start <= span.begin < one.end and one not in before]
+    later = [one for one in periods if since <= one.start < span.stopped and one not in (*before, *beside)]
+    during = [*before, *(one for one in later if one.end >= span.requested)]
     if not during:
         return ""
-    is_unknown_at_end = during[-1].end < span.stopped
+    is_unknown_at_end = all(one.end < span.stopped for one in (*during, *beside))
     if is_polled:  # a response that names no leader shows no change of leader
         during = [next(same) for _, same in groupby(during, key=lambda one: one.node)]
-    clauses = []
+    clauses = [f"{one.node} led too" for one in beside]
     for place, one in [*enumerate(during)][len(before) :][:_CHANGES_MAX]:
+        is_again = any(old.node == one.node for old in during[:place])
         # The first polled node may have led for long, and a node that is cut off names an old leader.
-        is_election = not is_polled or (place and all(old.node != one.node for old in during[:place]))
+        if is_polled and (is_again or not place):
+            change = "was named leader"
+        elif any(old.start < one.start < old.end for old in periods):
+            is_repeated = any(old.node == one.node for old in during[len(before) : place])
+            change = f"became {RIVAL} again" if is_repeated else f"became {RIVAL}"
+        else:
+            change = "became leader again" if is_again else "became leader"
         when = f"after {format_duration(one.start - span.begin)}" if one.start > span.begin else "meanwhile"
-        clauses.append(f"{one.node} {'became' if is_election else 'was named'} leader {when}")
+        clauses.append(f"{one.node} {change} {when}")
     if (more := len(during) - len(before) - _CHANGES_MAX) > 0:
         clauses.append(f"{pluralize(more, 'more change' if is_polled else 'more election')} followed")
-    clauses += ["then no leader was known"] * is_unknown_at_end
+    if is_unknown_at_end:
+        clauses.append("then no leader was known")
     return ", ".join([*(f"{one.node} {'was' if clauses else 'stayed'} leader" for one in before), *clauses])
+
+
+def describe_overlaps(leaders: Leaders) -> str:
+    """Say when two nodes first led at once, and how often that happened, or return ""."""
+    if not (overlaps := leaders.list_overlaps()):
+        return ""
+    start, end, nodes, terms = overlaps[0]
+    until = "on" if math.isinf(end) else f"to {format_seconds(end)}"
+    if terms[0] == terms[1]:
+        who = f"{nodes[0]} and {nodes[1]} both led term {terms[0]}"
+    else:
+        who = f"{nodes[0]} led term {terms[0]} while {nodes[1]} led term {terms[1]}"
+    source = "" if leaders.is_traced else ", by their own logs"
+    text = f"From {format_seconds(start)} {until}, {who}{source}."
+    return f"{text} The run has {len(overlaps):,} such periods." if overlaps[1:] else text
 
 
 def describe_succession(leaders: Leaders, span: FaultSpan, at: float) -> str:
     """Say which node had replaced the fault's victim as the leader by the time `at`, or return ""."""
     lead = next((one for one in span.leaders if one.node == span.victim), None)
-    if lead is None or leaders.is_polled:
+    if lead is None or not leaders.has_elections(leaders.homes.get(lead.node, "")):
         return ""
     periods = leaders.list_periods_until(lead.node, min(at, max(span.end, span.stopped)))
     successor = next((one for one in periods if one.start > lead.start), None)
-    if successor is None or successor.node == lead.node:
+    if successor is None or successor.node == lead.node or successor.start < lead.end:
         return ""
     text = f"{successor.node} replaced {lead.node} as the leader at {format_seconds(successor.start)}."
-    if successor.start + _PROMPT_SECONDS < (until := leaders.find_step_down(lead)) < math.inf:
+    if successor.start + PROMPT_SECONDS < (until := leaders.find_step_down(lead)) < math.inf:
         text += f" {lead.node} stepped down only at {format_seconds(until)}."
     return text
 

@@ -35,17 +35,22 @@ def extract_protocol_events(
     If there are any, the kills of nodes are added from the history.
     """
     logs = list(logs)
-    ids = {
-        found[1]: log.node
-        for log in logs
-        for line in log.lines
-        if (found := _match_log_line(patterns, "started", line))
-    }
+    ids = map_ids_to_nodes(logs, patterns)
     parsed = [one for log in logs for one in _parse_events_from_log(patterns, log, ids)]
     if parsed and history is not None:
         kills = _extract_node_kill_events(history, [step for step, _ in parsed if step.role])
         parsed += [(kill, False) for kill in kills]
     return [*_end_roles_at_kills(sorted(parsed, key=lambda one: one[0].at))]
+
+
+def map_ids_to_nodes(logs: Iterable[Log], patterns: Sequence[LogPatterns]) -> dict[str, str]:
+    """Return the node of each ID that a node has logged as its own."""
+    return {
+        found[1]: log.node
+        for log in logs
+        for line in log.lines
+        if (found := _match_log_line(patterns, "started", line))
+    }
 
 
 def parse_role_change(line: str, patterns: Sequence[LogPatterns]) -> tuple[str, int] | None:

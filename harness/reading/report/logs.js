@@ -6,7 +6,7 @@ window.drawLogs = ({logs = [], excerpts, moments}, operations) => {
   const JSON_PREFIX = /^\{"level":"\w+","ts":"[^"]*",(?:"(?:logger|caller)":"[^"]*",)*"msg":(.*)\}$/;
   const LEVELS = all("#level option").slice(1).map((option) => option.value), hasCharts = Boolean($("#operations"));
   all("[data-logs-at]").forEach((button) => button.addEventListener("click", () =>
-    view.change({from: "", to: "", op: "", at: Number(button.dataset.logsAt)}, {to: "logs"})));
+    view.change({...view.NO_FILTERS, ...view.NO_LOG_FILTERS, from: "", to: "", op: "", at: Number(button.dataset.logsAt)}, {to: "logs"})));
   if (!logs.length) return;
   $("#absent-logs")?.remove();
   $("#present-logs").hidden = false;
@@ -100,7 +100,9 @@ window.drawLogs = ({logs = [], excerpts, moments}, operations) => {
     if (wanted === drawnFor) return;
     drawnFor = wanted;
     const matches = selectRange(lines).filter(buildFilter()).length;
-    $("#matches").textContent = `${formatCount(matches)} of ${pluralize(lines.length, "line")}`;
+    const outside = view.get("text") ? lines.filter(buildFilter()).length - matches : 0;
+    const elsewhere = outside ? `; ${formatCount(outside)} more outside the time shown` : "";
+    $("#matches").textContent = `${formatCount(matches)} of ${pluralize(lines.length, "line")}${elsewhere}`;
     all("details.log").forEach((details, source) => { details.hidden = !view.admits("node", [logs[source].node]); });
     all("details.log[open]").forEach(drawLog);
     drawMerged();

@@ -74,7 +74,9 @@ function loadOperations(raw) {
     const {shown, selected} = operations, box = $("#list"), last = Math.max(Math.ceil(shown.length / PAGE) - 1, 0);
     const wanted = Math.floor(view.getNumber("page", shown.indexOf(selected) / PAGE));
     const page = Math.min(Math.max(wanted, 0), last), places = shown.slice(page * PAGE, (page + 1) * PAGE);
-    const count = `${formatCount(shown.length)} of ${pluralize(text.length, "operation")}`;
+    const {from} = view, earlier = shown.filter((i) => start[i] < from).length;  // the totals leave these out
+    const apart = earlier ? ` (${formatCount(shown.length - earlier)} began in the time shown, ${formatCount(earlier)} earlier)` : "";
+    const count = `${formatCount(shown.length)} of ${pluralize(text.length, "operation")}${apart}`;
     $("#listed").textContent = last ? `${count}; rows ${formatCount(page * PAGE + 1)} to ${formatCount(page * PAGE + places.length)}` : count;
     all("[data-turn]").forEach((button) => {
       const next = page + Number(button.dataset.turn);

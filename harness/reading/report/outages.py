@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
-from splitbrain.checkers.service_account import DECLINE, ERROR, Attempts, Period, Service
+from splitbrain.checkers.service_account import ERROR, Attempts, Period, Service
 from splitbrain.checkers.service_record import select_requests
 from splitbrain.harness.faults.kinds import get_fault_kind
 from splitbrain.harness.faults.kinds.narration import join_words, quote
@@ -70,7 +70,7 @@ def find_lasting_outage(
     # At the end, a run sends only the operation that fails, which then looks like an outage of all.
     latest = total.since - _RELAPSE_NS_MIN / 1e9 if total else math.inf
     for name, attempts in requests.group_by_operation().items():
-        if (attempts.result <= DECLINE).any() and (outage := find(attempts)) and outage.since < latest:
+        if attempts.is_answered().any() and (outage := find(attempts)) and outage.since < latest:
             return replace(outage, subject=quote(name))
     if total and len(total.nodes) < len(asked):
         return replace(total, subject=f"request via {join_nodes(total.nodes)}")
@@ -78,14 +78,13 @@ def find_lasting_outage(
 
 
 def _find_unanswered_tail(history: History, attempts: Attempts, begin_ns: int, end_ns: int) -> Outage | None:
-    answers = np.flatnonzero((attempts.result <= DECLINE) & (attempts.ended_ns <= end_ns))
+    answers = np.flatnonzero(attempts.is_answered(end_ns))
     tail = attempts.take(slice(answers[-1] + 1, None)) if len(answers) else attempts
-    errors = tail.take((tail.result == ERROR) & (tail.ended_ns <= end_ns))
-    recent = tail.between(begin_ns, end_ns - int(_NEAR_SECONDS * 1e9))
-    # The latest requests of a healthy system are in flight too.
-    if len(errors.between(begin_ns)) < ATTEMPTS_MIN and (
-        len(tail) < ATTEMPTS_MIN or not (recent.result == ERROR).any()
-    ):
+    errors = tail.take(tail.has_error(end_ns))
+    unserved = tail.take(tail.is_unserved(end_ns)).between(begin_ns)
+    # One or two errors at the very end may be chance.
+    has_lasted = len(unserved.between(begin_ns, end_ns - int(_NEAR_SECONDS * 1e9))) > 0
+    if len(tail) < ATTEMPTS_MIN or not (has_lasted or len(unserved) >= ATTEMPTS_MIN):
         return None
     error = history.ops[int(history.operations.complete[errors.row[-1]])].error if len(errors) else ""
     since_ns, until_ns = int(tail.began_ns[0]), min(end_ns, int(tail.ended_ns.max()))

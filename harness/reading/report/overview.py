@@ -21,6 +21,7 @@ from splitbrain.harness.reading.report.account import RunAccount, build_account
 from splitbrain.harness.reading.report.downtime import describe_downtime, describe_downtime_after_heals
 from splitbrain.harness.reading.report.fault_table import FaultRow, count_faults
 from splitbrain.harness.reading.report.formatting import add_availability, build_headline, format_duration
+from splitbrain.harness.reading.report.leader_sentences import describe_overlaps
 from splitbrain.harness.reading.report.logs import Log
 from splitbrain.harness.reading.report.outage_story import may_be_outage
 from splitbrain.harness.reading.report.run_files import StoredRun
@@ -104,12 +105,15 @@ class Overview(RunAccount):
             reasons.append(f"{others:,} got another error")
         return f"Of those rejected, {'; '.join(reasons)}." if reasons else ""
 
+    def describe_overlaps(self) -> str:
+        return describe_overlaps(self.leaders)
+
     def list_service_notes(self) -> list[tuple[str, str]]:
         """Return labelled sentences on what an interrupted run still missed, and on outages."""
         if not self.run.history:
             return []
         during_faults = describe_downtime(self.run.history, self.faults)
-        after_heals = describe_downtime_after_heals(self.run.results, self.spans)
+        after_heals = describe_downtime_after_heals(self.run.history, self.run.results, self.spans)
         notes = {
             "unfinished": describe_interrupted_wait(self),
             "outage": f"{during_faults} {after_heals}".strip(),
@@ -185,6 +189,8 @@ def read_terminal_lines(directory: Path, results: Results) -> list[str]:
         run = run_files.load(directory)
         overview = build_overview(run, () if run.steps else run_logs.read_logs(run, None))
         lines = overview.format_verdict_lines(results) + _format_service_lines(overview)
+        if overlaps := overview.describe_overlaps():
+            lines.append(f"two leaders: {overlaps}")
         if cluster := overview.describe_cluster():
             lines.append(f"cluster: {cluster}")
         return lines + overview.format_fault_lines()

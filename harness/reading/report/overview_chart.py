@@ -14,7 +14,7 @@ from __future__ import annotations
 import math
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import groupby, pairwise
 from typing import NamedTuple
 
@@ -26,9 +26,12 @@ from splitbrain.harness.reading.report import charts, series
 from splitbrain.harness.reading.report.fault_table import FaultRow
 from splitbrain.harness.reading.report.findings import Finding
 from splitbrain.harness.reading.report.formatting import format_outcome
+from splitbrain.harness.reading.report.leader_sentences import PROMPT_SECONDS
+from splitbrain.harness.reading.report.leaders import LeaderPeriod, Leaders
 from splitbrain.harness.reading.report.member_views import MEMBERS, WAN_MEMBERS, PoolViews
 from splitbrain.harness.reading.report.overview import Overview
 from splitbrain.harness.reading.report.series import Category, ObservedStatusInterval
+from splitbrain.harness.store.anomalies import list_deciding_problems, rank_anomalies
 from splitbrain.harness.support.terminal import pluralize
 
 Floats = NDArray[np.float64]
@@ -60,7 +63,8 @@ class Lane(NamedTuple):
 class Group(NamedTuple):
     title: str
     lanes: Sequence[Lane]
-    leaders: Sequence[Bar] = ()
+    leaders: Sequence[Sequence[Bar]] = ()
+    """The lanes of leaders. Nodes that lead at once have different ones."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,12 +100,18 @@ def lay_out_chart(
         "The height of a colour is the share of the other members with that view. In a gap, none responded."
     )
     if not groups:
-        groups = _lay_out_operations(overview, history, seconds) + _lay_out_answers(
-            overview, history, seconds
-        )
+        groups = _lay_out_operations(
+            overview, history, seconds, has_failed=finding is not None
+        ) + _lay_out_answers(overview, history, seconds)
         caption = "Bars count the operations that ended. In a gap, clients waited or sent nothing."
-        if overview.leaders.periods and overview.leaders.is_polled:
+        if not all(map(overview.leaders.has_elections, overview.leaders.periods)):
             caption += " The leader is known only during faults."
+    elif overview.leaders.list_overlaps():
+        groups += [
+            Group(f"Leaders of {name}" if name else "Leaders", [], lanes)
+            for name in overview.leaders.periods
+            if (lanes := _lay_out_leaders(overview.leaders, name, seconds, with_deposed=False))
+        ]
     power = 10.0 ** math.floor(math.log10(seconds / 8))
     step = next(step * power for step in (1, 2, 5, 10) if step * power >= seconds / 8.00001)
     ticks = {f"{at:g} s": round(100 * at / seconds, 2) for at in np.arange(0, seconds * 0.97, step).tolist()}
@@ -110,15 +120,44 @@ def lay_out_chart(
         bar.left + bar.width > following.left + 0.1 for lane in faults for bar, following in pairwise(lane)
     ):
         caption += " Some faults cover others here."
-    return OverviewChart(faults, groups, ticks, caption, _mark_finding(finding, seconds) if finding else None)
+    return OverviewChart(
+        faults, groups, ticks, caption, _mark_failure(overview, pools, finding, seconds) if finding else None
+    )
 
 
-def _mark_finding(finding: Finding, seconds: float) -> Lane:
+def _mark_failure(overview: Overview, pools: Sequence[PoolViews], finding: Finding, seconds: float) -> Lane:
+    name, times = "when the affected operations completed", [op.time / 1e9 for op in finding.affected]
+    if not times:
+        times = _list_case_times(overview, finding)
+        is_sample = finding.is_example or (len(times) > 1 and not finding.is_exit)
+        name = "when the cited cases showed; there may be more" if is_sample else "when the failure showed"
     # A broken invariant comes after the last event of the history.
-    times = np.clip([finding.at, *(op.time / 1e9 for op in finding.affected)], 0, seconds)
-    name = "when the affected operations completed" if finding.affected else "when the failure showed"
-    counts = np.histogram(times, _BINS_MAX, (0, seconds))[0].astype(np.float64)
-    return _stack("failure", {Category(name, "var(--offence)"): counts}, 1)
+    counts = np.histogram(np.clip([finding.at, *times], 0, seconds), _BINS_MAX, (0, seconds))[0]
+    category = Category(name, "var(--offence)")
+    # A wrong view stays wrong until its observer reports another status.
+    wrong = [
+        replace(view, start=cited.start, status="wrong")
+        for pool in pools
+        for cited in pool.offending
+        for view in pool.intervals
+        if (view.observer, view.target) == (cited.observer, cited.target) and view.start <= cited.start
+        if finding.at <= cited.start <= view.end
+    ]
+    lasting = _count_views(wrong, {"wrong": category}, seconds)[category]
+    return _stack("failure", {category: lasting + counts}, 1)
+
+
+def _list_case_times(overview: Overview, finding: Finding) -> list[float]:
+    """Return when each recorded case of the finding's failure showed."""
+    history, results = overview.run.history, overview.run.subject
+    if history is None or results is None:
+        return []
+    if finding.is_exit:
+        return [one.at for one in list_deciding_problems(results) if one.kind == "crash" and one.at]
+    proofs = (one.evidence for one in rank_anomalies(results) if one.headline == finding.headline)
+    last_events = {proof.accused or max(proof.operations, default=-1) for proof in proofs if proof}
+    times = [history.ops[index].time / 1e9 for index in last_events if 0 <= index < len(history)]
+    return times if times[1:] else []  # the finding itself has dated a single case
 
 
 def _is_mainly_gossip(history: History) -> bool:
@@ -137,7 +176,9 @@ def _lay_out_faults(rows: Sequence[FaultRow], seconds: float) -> list[list[Bar]]
     return [lane for lane in lanes if lane]
 
 
-def _lay_out_operations(overview: Overview, history: History, seconds: float) -> list[Group]:
+def _lay_out_operations(
+    overview: Overview, history: History, seconds: float, *, has_failed: bool
+) -> list[Group]:
     """Return a group for each datacenter, with its leaders and the operations that its nodes received."""
     operations, topology = history.operations, overview.topology
     # A request to a node that is cut off may succeed after the heal, and must not show during the fault.
@@ -166,15 +207,37 @@ def _lay_out_operations(overview: Overview, history: History, seconds: float) ->
         totals = np.array([sum(one.values()) for one in counts.values()])
         # A burst, such as the final reads, must not flatten the rest of the run.
         full = float(np.quantile(totals[totals > 0], 0.9)) if totals.any() else 1.0
-        leaders = [
-            Bar(*_place(one.start, one.end, seconds), one.node, f"{one.node} was the leader")
-            for one in overview.leaders.periods.get(name, ())
-            if one.end > 0 and one.start < seconds
-        ]
+        leaders = _lay_out_leaders(overview.leaders, name, seconds, with_deposed=has_failed)
         subject = "Leaders, and operations by node" if leaders else "Operations by node"
         title = f"Datacenter {name}: {subject.lower()}" if name else subject
+        if name in overview.leaders.services:
+            title = f"Leaders of {name}"
         groups.append(Group(title, [_stack(label, one, full) for label, one in counts.items()], leaders))
     return groups
+
+
+def _lay_out_leaders(leaders: Leaders, group: str, seconds: float, *, with_deposed: bool) -> list[list[Bar]]:
+    """Return the lanes of a group's leaders. `with_deposed` adds those that have missed their successor."""
+    periods = leaders.periods.get(group, ())
+    bars = [(one, one.node, "was the leader", "") for one in periods]
+    bars += [(one, one.node, "led too", "var(--offence)") for one in leaders.rivals.get(group, ())]
+    for one in periods if with_deposed and leaders.has_elections(group) else ():
+        if one.end + PROMPT_SECONDS < (until := leaders.find_step_down(one)):
+            late = LeaderPeriod(one.end, until, one.node)
+            bars.append((late, f"{one.node}, deposed", "had a successor, but still led", "var(--muted)"))
+    lanes: list[list[tuple[LeaderPeriod, Bar]]] = []
+    for period, text, predicate, colour in bars:
+        # A broken invariant comes after the last event of the history, and so may a rival's election.
+        if period.end <= 0 or (period.start >= seconds and period in periods):
+            continue
+        bar = Bar(*_place(period.start, period.end, seconds), text, f"{period.node} {predicate}", colour)
+        for lane in lanes:
+            if all(period.end <= other.start or other.end <= period.start for other, _ in lane):
+                lane.append((period, bar))
+                break
+        else:
+            lanes.append([(period, bar)])
+    return [[bar for _, bar in lane] for lane in lanes]
 
 
 def _lay_out_views(pools: Sequence[PoolViews], seconds: float) -> list[Group]:

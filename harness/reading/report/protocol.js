@@ -377,7 +377,7 @@ window.drawProtocol = ({nodes: allNodes, datacenters, home, steps, faults, broke
         else if (rivals.length === 1) found.push({at: step.at, tone: termClass(step.term), ...split ? {
           text: `split vote in term ${step.term}`, rare: true,
           why: `A split vote: ${both} both stand for election in term ${step.term}, and each votes for itself. Neither gets a majority, so this term has no leader. Raft uses random timeouts to make that rare.`,
-        } : {text: `${both} both want to lead term ${step.term}`}});
+        } : {text: `${both} both stand for election in term ${step.term}`}});
       }
       const terms = step.terms ?? [], newest = terms[terms.length - 1 - (step.last ?? 0) + (step.commit ?? 0)];
       if (step.role === "leader" && old?.role === "leader" && step.commit > (old.commit ?? 0) && newest < step.term) {

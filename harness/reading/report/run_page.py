@@ -84,6 +84,8 @@ def _render(analysis: Analysis, *, has_issue: bool, has_logs: bool) -> str:
     bokeh = figures.read_bokeh_script() if "charts" in data else ""
     word, tone, why = formatting.build_headline(run.subject)
     outcome = run.subject.outcome if run.subject else "unknown"
+    if outcome == "crashed" and analysis.story:
+        word = analysis.story.headline
     if run.subject and tone == "doubt" and not why:  # the reason is the evidence, which is far below
         why = next((one.summary for one in run.subject.verdicts if one.valid == "unknown"), "")
     name = formatting.OUTCOME_NAMES[outcome]

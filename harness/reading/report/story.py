@@ -18,14 +18,16 @@ from splitbrain.harness.faults.requests import is_transaction_end
 from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.reading.report import call_diagram, divergence, explanation, run_files, run_logs
 from splitbrain.harness.reading.report.account import RunAccount, build_account
+from splitbrain.harness.reading.report.after_crash import explain_doubts_by_crashes
 from splitbrain.harness.reading.report.expectations import describe_expectation
 from splitbrain.harness.reading.report.explanation import Explanation
 from splitbrain.harness.reading.report.fault_spans import FaultSpan
 from splitbrain.harness.reading.report.findings import Finding
 from splitbrain.harness.reading.report.formatting import build_headline, format_seconds
 from splitbrain.harness.reading.report.key_faults import choose_key_faults, get_fault_time, has_refused
-from splitbrain.harness.reading.report.leader_sentences import describe_succession
+from splitbrain.harness.reading.report.leader_sentences import describe_overlaps, describe_succession
 from splitbrain.harness.reading.report.leaders import LEADER, Leaders
+from splitbrain.harness.reading.report.log_events import map_ids_to_nodes
 from splitbrain.harness.reading.report.logs import Log
 from splitbrain.harness.reading.report.outage_story import tell_outage
 from splitbrain.harness.reading.report.run_files import StoredRun
@@ -33,7 +35,7 @@ from splitbrain.harness.reading.report.script_steps import list_script_steps
 from splitbrain.harness.store import FAILED, ProblemRecord, Results
 from splitbrain.harness.store.anomalies import list_deciding_problems, rank_anomalies
 from splitbrain.harness.store.calls import Call
-from splitbrain.harness.store.signatures import choose_title, list_keys
+from splitbrain.harness.store.signatures import choose_title, find_own_title, list_keys
 from splitbrain.harness.support.terminal import make_printable, pluralize
 from splitbrain.harness.verdict import ADVICE
 
@@ -43,6 +45,8 @@ TERMINAL_LINES_MAX = 10
 _LINE_LENGTH_MAX = 400
 _REPORT_SECONDS_MAX = 2.0
 _EARLIER_CALLS_MAX = 3
+_ID_LENGTH_MIN = 12
+"""A shorter ID of a node may occur in a message by chance."""
 
 
 class Step(NamedTuple):
@@ -85,6 +89,8 @@ class Story:
     """If the service or the work stopped: after which fault, what ended that, and what the nodes did."""
     witnesses: Collection[str] = ()
     """The nodes in the proof, and their leader. For a scripted test's assertion, those that it called."""
+    two_leaders: str = ""
+    """When two nodes led at once, if they did."""
 
     def format_lines(self, lines_max: int = TERMINAL_LINES_MAX) -> list[str]:
         """Return the promise, the faults and the proof for a terminal. Faults make room for the proof."""
@@ -94,6 +100,8 @@ class Story:
             proof.insert(0, f"Outage: {_join_fitting(self.outage)}")
             if lines_max <= len(first) + len(proof):  # the outage names its fault
                 return [make_printable(_shorten(line)) for line in (*first, *proof)][-lines_max:]
+        if self.two_leaders and lines_max > len(first) + len(proof) + 1:  # a fault needs a line too
+            proof.insert(0, f"Two leaders: {self.two_leaders}")
         room = max(lines_max - len(first) - len(proof), 1)
         shown = [one for one in self.steps if one.rank < room]
         faults = [f"Fault: {one}" for one in shown] or [self.basis]
@@ -105,7 +113,7 @@ class Story:
         rows = self.explanation.operations if self.explanation else ()
         operations = [
             f"  {format_seconds(row.sent)}  {row.text} via {row.node}"
-            + (f" got: {row.response}" if row.response else f": {row.outcome}")
+            + (f", status and response: {row.response}" if row.response else f": {row.outcome}")
             for row in rows
         ]
         spare = room - len(faults)
@@ -113,6 +121,12 @@ class Story:
         proof += [f"  {one}" for one in self.proof[1:3] if one not in _shorten(f"Seen: {self.proof[0]}")]
         lines = [*map(_shorten, first), *faults, *map(_shorten, proof)]
         return [*map(make_printable, lines[:lines_max])]
+
+    def format_lines_and_remedies(self, lines_max: int) -> list[str]:
+        """Return `format_lines`, and any advice on another project's program that they lack."""
+        lines = self.format_lines(lines_max)
+        remedies = filter(_THIRD_PARTY_REMEDY.fullmatch, self.proof)
+        return [*lines, *(make_printable(one) for one in remedies if one not in "".join(lines))]
 
 
 class Analysis(NamedTuple):
@@ -130,6 +144,8 @@ def analyze(run: StoredRun) -> Analysis:
     """Read the run's logs, and explain its failure."""
     if run.history is not None and run.results is not None:
         run = replace(run, results=divergence.relabel_reads_of_diverged_replicas(run.history, run.results))
+    if run.results is not None:
+        run = replace(run, results=explain_doubts_by_crashes(run.results))
     findings = explanation.list_findings(run)
     logs = run_logs.read_logs(run, findings[-1].at if findings else None)
     account = build_account(run, logs, (findings[-1].missing_on or findings[-1].nodes) if findings else ())
@@ -144,9 +160,7 @@ def analyze(run: StoredRun) -> Analysis:
 def read_terminal_lines(directory: Path, lines_max: int = TERMINAL_LINES_MAX, symptom: str = "") -> list[str]:
     """Return the story of the run in `directory` without its headline, or [] if it has none."""
     story = read_story(directory, symptom)
-    lines = story.format_lines(lines_max) if story else []
-    remedies = filter(_THIRD_PARTY_REMEDY.fullmatch, story.proof if story else ())
-    return [*lines, *(make_printable(one) for one in remedies if one not in "".join(lines))]
+    return story.format_lines_and_remedies(lines_max) if story else []
 
 
 def read_story(directory: Path, key: str = "") -> Story | None:
@@ -178,13 +192,20 @@ def _build_story(account: RunAccount, logs: Sequence[Log], main: Explanation | N
         if one.error and one.kind in ("crash", "violation")
     ]
     if results.outcome == "crashed" and errors:
-        headline += f": {errors[0].name}"
+        headline += f": {errors[0].readable_name}"
     if finding is None:
         proof = [why, *(one.evidence.summary for one in rank_anomalies(results)[:3] if one.evidence)]
     elif crashes := [
         one for one in list_deciding_problems(results) if one.error and one.at == finding.at and one.status
     ]:
-        proof = [f"{finding.text[:-1]} ({one.status}): {one.error.title}" for one in crashes if one.error]
+        proof = [
+            f"{finding.text[:-1]} ({one.status}): {_remove_state_dump(one.error.title)}"
+            for one in crashes
+            if one.error
+        ]
+        for node_id, node in map_ids_to_nodes(logs, run.leadership.list_log_patterns()).items():
+            if len(node_id) >= _ID_LENGTH_MIN:
+                proof = [sentence.replace(node_id, node) for sentence in proof]
         proof.append(describe_restart(crashes[0]))
     elif finding.evidence is None:
         proof = [why, finding.text]
@@ -212,14 +233,24 @@ def _build_story(account: RunAccount, logs: Sequence[Log], main: Explanation | N
         main,
         errors,
         run.repeats.describe() if run.repeats else (),
-        [choose_title(one, "") for one in list_keys(run.results) if one not in own],
+        [
+            find_own_title(run.results, one) or choose_title(one, "")
+            for one in list_keys(run.results)
+            if one not in own
+        ],
         ", ".join(f"{name}={value}" for name, value in run.test.extra.items()) if run.test else "",
         sorted({span.kind for span in spans if span.kind}),
         outage.sentences if outage else (),
         {*main.finding.nodes, *(row.node for row in main.operations), *(one.name for one in main.involved)}
         if main
         else {step.node for step in list_script_steps(run)},
+        describe_overlaps(account.leaders),
     )
+
+
+def _remove_state_dump(title: str) -> str:
+    """Remove a bracket that the limit on a message's length has cut off. The log's excerpt has it."""
+    return re.sub(r" \[[^\[\]]* \[cut\]", " […]", title)
 
 
 def describe_restart(crash: ProblemRecord) -> str:

@@ -17,6 +17,7 @@ function make(tag, content = "", properties = {}) {
 const view = (() => {
   const FILTERS = ["node", "process", "key", "f", "outcome", "offending"];
   const NO_FILTERS = Object.fromEntries(FILTERS.map((name) => [name, ""]));
+  const NO_LOG_FILTERS = {text: "", level: ""};
   const listeners = [], round = (number) => Number(Number(number).toFixed(6));
   let section, parameters, pendingEntry;
 
@@ -49,7 +50,7 @@ const view = (() => {
       const labels = [...choice.querySelectorAll(":checked")].map((input) => input.dataset.label);
       choice.querySelector("b").textContent = labels.length > 2 ? `${labels.length} chosen` : labels.join(", ");
     }
-    $("#clear").hidden = !FILTERS.some((name) => parameters.has(name));
+    $("#clear").hidden = ![...FILTERS, ...Object.keys(NO_LOG_FILTERS)].some((name) => parameters.has(name));
     const isRange = ({start, end}) => round(start) === view.from && round(end) === view.to;
     for (const one of all("[data-start]")) one.classList.toggle("selected", isRange(one.dataset));
     for (const one of all("[data-op]")) one.classList.toggle("selected", one.dataset.op === parameters.get("op"));
@@ -61,9 +62,9 @@ const view = (() => {
     if (!target) return;
     if (target.matches(".fold")) target.open = true;
     document.documentElement.style.scrollPaddingTop = `${$("#toolbar").offsetHeight + 8}px`;
-    target.scrollIntoView();
     if (!target.hasAttribute("tabindex")) target.tabIndex = -1;
-    target.focus({preventScroll: true});
+    target.focus({preventScroll: true});  // first, because there is no padding while the toolbar has the focus
+    target.scrollIntoView();
   }
 
   // Sets parameters; "" removes one. `to` names a section to scroll to. Gradual changes, such as typing, share an entry.
@@ -116,14 +117,17 @@ const view = (() => {
     const ticked = all(`#explorer [name=${name}]:checked`).map((input) => input.value);
     change({[name]: type === "checkbox" ? ticked : value}, {isGradual: type === "search"});
   });
-  $("#clear").addEventListener("click", () => change(NO_FILTERS));
+  $("#clear").addEventListener("click", () => change({...NO_FILTERS, ...NO_LOG_FILTERS}));
   readAddress();
 
   return {
-    NO_FILTERS, change, draw, offer, getNumber, revealSection,
+    NO_FILTERS, NO_LOG_FILTERS, change, draw, offer, getNumber, revealSection,
     get: (name) => parameters.get(name) ?? "",
     // Returns whether a filter lets something with one of these names pass.
-    admits: (filter, names) => !parameters.has(filter) || names.some((name) => parameters.getAll(filter).includes(name)),
+    admits(filter, names) {
+      const wanted = parameters.getAll(filter).flatMap((value) => [value, value.trim()]);
+      return !wanted.length || names.some((name) => wanted.includes(name));
+    },
     onChange: (listener) => listeners.push(listener),
     get from() { return getNumber("from", -Infinity); },
     get to() { return getNumber("to", Infinity); },

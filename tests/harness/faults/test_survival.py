@@ -44,7 +44,9 @@ def test_nodes_are_spared_unless_none_survives():
     survival = Survival({"stub": ["request"], "db": ["kill"]})
     assert survival.find_spared_nodes(["api", "db", "stub"], "kill") == {"stub"}
     assert survival.find_spared_nodes(["db", "stub"], "pause") == set()
-    assert survival.explain_unsurvived(["db", "stub"], "pause") == "`survives` does not cover pause"
+    assert (
+        survival.explain_unsurvived(["db", "stub"], "pause") == "`survives` does not list the fault `pause`"
+    )
     assert survival.explain_unsurvived(["db", "stub"], "terminate") is None
     assert survival.is_survived("stub", "my-own-fault")
 

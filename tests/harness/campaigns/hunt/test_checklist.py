@@ -103,7 +103,7 @@ def test_no_cell_has_a_fault_that_its_victims_do_not_survive():
     hunt = Hunt(text=APPLICATION.replace('"worker" }', '"worker", survives = ["pause"] }'))
     hit = [cell for cell, entry in hunt.start_all().items() if "worker" in entry.nemesis]
     assert hit == [("worker", "freeze")]
-    assert hunt.reasons["worker", "crash"] == "`survives` does not cover kill"
+    assert hunt.reasons["worker", "crash"] == "`survives` does not list the fault `kill`"
 
 
 def test_a_fault_that_the_world_lacks_gets_no_advice_on_a_plan():
@@ -277,7 +277,7 @@ def test_the_failovers_obey_survives_and_the_users_times():
     hunt = Hunt("--workload=set", "--fault-duration=2", text=text)
     cells = hunt.start_all()
     assert {read_plan(entry).kinds for entry in cells.values()} == {("partition",)}
-    assert hunt.reasons["each node", "crash"] == "`survives` does not cover kill"
+    assert hunt.reasons["each node", "crash"] == "`survives` does not list the fault `kill`"
     assert {(one.duration, one.min_duration) for one in read_plan(cells["each node", "cut off"]).faults} == {
         (2, 2)
     }

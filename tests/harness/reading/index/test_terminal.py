@@ -148,3 +148,23 @@ def test_a_night_gives_no_advice_on_the_options_of_its_runs(nights, is_verbose):
     text = "\n".join(format_passing_night(nights, notes, is_verbose=is_verbose))
     assert notes[1] in text and "The page lists 2 things" in text
     assert ("--interval" in text) == is_verbose
+
+
+def test_a_red_night_begins_with_its_failures_and_only_counts_the_gaps(nights):
+    passed, failed = (
+        nights.run(("set", "none", ""), "1.0"),
+        nights.run(("set", "none", "loses writes"), "1.0", 1),
+    )
+    results = store.read_results(passed)
+    results.verdicts[0].details[UNTESTED] = "The copies were not compared."
+    store.write(passed / "verdicts.json", results)
+    runs = {passed: "valid", failed: "invalid"}
+    records = [RunRecord(folder=f"set-none/{run.name}", outcome=outcome) for run, outcome in runs.items()]
+    plan(nights, *(entry("set", state="done", runs=[record]) for record in records))
+    lines = format_night_summary(build_night_view(read_store(nights.root)), lambda _: [])
+    assert lines[1:4] == [
+        "The page lists 1 thing that single runs did not test.",
+        "",
+        "FAILED: Acknowledged writes were lost",
+    ]
+    assert "The copies" not in "".join(lines)

@@ -86,7 +86,8 @@ def test_an_old_term_leads_only_after_a_restart(run, is_restarted, leader):
 def test_logs_that_contradict_the_polls_are_not_used(run, shift, is_polled):
     isolate(run, "n1", 2, 5, (2.01, "n1"), (3.1, "n2"))
     leaders, [(_, words)] = follow(run, [lead(shift, "n1", 2), lead(shift + 3.1, "n2", 3)], is_traced=False)
-    assert (leaders.is_polled, words) == (is_polled, "n1 was leader, n2 became leader after 1.10 s")
+    assert leaders.has_elections("") != is_polled
+    assert words == "n1 was leader, n2 became leader after 1.10 s"
 
 
 def test_a_polled_leader_does_not_lead_while_it_is_dead_or_between_faults(run):

@@ -478,9 +478,9 @@ def test_a_node_that_stands_twice_in_a_term_is_not_its_own_rival(
     ]
     protocol_trace.write(folder, steps, began=0.0)
     screenshot.open_page(chromium, splitbrain.harness.reading.report.write(folder))
-    assert [one for one in texts(chromium, ".story button") if "to lead" in one] == [
+    assert [one for one in texts(chromium, ".story button") if "term 3" in one] == [
         "n2 wants to lead term 3 again",
-        "n2 and n1 both want to lead term 3",
+        "n2 and n1 both stand for election in term 3",
     ]
 
 

@@ -416,7 +416,11 @@ def test_each_link_leads_to_its_section_and_keeps_the_view(page):
     for button in page.find_elements("css selector", ".jump, [data-logs-at]"):
         target = "#logs" if button.get_dom_attribute("data-logs-at") else "#operations"
         click(page, button)
-        assert f"{target}?node=n2&" in page.current_url and is_in_window(page, target)
+        assert f"{target}?" in page.current_url and is_in_window(page, target)
+        # A filter could hide the log of the node at fault.
+        assert ("node=n2&" in page.current_url) == (target == "#operations")
+        if target == "#logs":
+            page.execute_script("view.change({node: 'n2'})")
 
 
 def test_an_address_restores_the_view_in_a_new_page(page, pairs):
@@ -482,3 +486,20 @@ def test_the_table_of_faults_fits_and_numbers_keep_their_units(chromium, path, w
     assert "0.011\xa0s" in text
     assert re.findall(r".{0,30}\d m?s\b.{0,9}", text) == []
     chromium.get("about:blank")
+
+
+def test_typing_in_the_toolbar_leaves_the_page_where_it_is_and_ignores_a_space(page):
+    page.execute_script("scrollBy(0, 600)")
+    ActionChains(page, duration=0).click(find(page, "[name=key]")).send_keys("slow").perform()
+    before = page.execute_script("return scrollY")  # the filter has changed the page's layout
+    ActionChains(page, duration=0).send_keys("  ").perform()
+    assert find(page, "#listed").text.startswith("3 of ")
+    ActionChains(page, duration=0).send_keys("\t").perform()
+    assert page.execute_script("return scrollY") == before
+
+
+def test_a_search_counts_the_lines_outside_the_time_shown_and_is_cleared(page):
+    go_to(page, "#logs?from=9000&to=9001&text=e")
+    assert "more outside the time shown" in find(page, "#matches").text
+    click(page, find(page, "#clear"))
+    assert find(page, "#text").get_attribute("value") == ""

@@ -199,7 +199,7 @@ def test_problems_of_the_run_itself_are_said_under_the_verdict(synthetic: Synthe
     run.results.problems = [ProblemRecord(kind="crash", message="n3 ended by itself: killed by SIGSEGV")]
     words = words_of(written(run, tmp_path))
     assert "A node crashed" in words
-    assert words.index("crash n3 ended by itself: killed by SIGSEGV") < words.index("Reproduce this run")
+    assert words.index("Crash: n3 ended by itself: killed by SIGSEGV") < words.index("Reproduce this run")
 
 
 def test_the_same_run_makes_the_same_page_but_for_its_ids(synthetic: Synthetic, tmp_path: Path) -> None:

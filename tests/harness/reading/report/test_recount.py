@@ -1,7 +1,11 @@
 """The counts, times and leaders of a report are those of its history."""
 
+import os
 import re
 import shutil
+import subprocess
+import sys
+from contextlib import ExitStack
 from random import Random
 
 import pytest
@@ -64,3 +68,36 @@ def test_the_recount_notices_a_wrong_count_time_or_leader(tmp_path):
         assert changes
         with pytest.raises(AssertionError, match="the history contradicts"):
             recount.compare()
+
+
+def run_partitions(directory, *options):
+    main(["test", f"--store={directory}", "--nodes=3", "--workload=register", "--seed=1", *options])
+    [run] = store.list_runs(directory)
+    return run
+
+
+def test_the_page_of_a_run_with_two_leaders_agrees_with_its_history(tmp_path):
+    options = ("--world=sim", "--nemesis=partition:leader", "--bug=LeadsWithoutMajority")
+    assert Recount(run_partitions(tmp_path, *options)).compare()["rivalry"]
+
+
+@pytest.mark.nightly
+def test_the_page_of_a_real_run_with_two_leaders_and_crashes_agrees_with_its_history(tmp_path):
+    require_real_processes()
+    options = ("--world=netns", "--nemesis=partition:leader", "--bug=LeadsWithoutMajority")
+    checked = Recount(run_partitions(tmp_path, *options, "--rate=50", "--time-limit=10")).compare()
+    assert checked["rivalry"] and checked["crash"]
+
+
+@pytest.mark.nightly
+@pytest.mark.alone
+def test_the_page_of_a_run_on_busy_cores_agrees_with_its_history(tmp_path):
+    require_real_processes()
+    with ExitStack() as stack:
+        for _ in os.sched_getaffinity(0):
+            spinner = stack.enter_context(subprocess.Popen([sys.executable, "-c", "while True: pass"]))
+            stack.callback(spinner.kill)
+        options = ("--world=netns", "--nemesis=partition:leader", "--rate=50", "--time-limit=8")
+        directory = run_partitions(tmp_path, *options)
+    checked = Recount(directory).compare()
+    assert checked["count"] > 2 and checked["leader"]
