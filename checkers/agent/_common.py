@@ -15,6 +15,7 @@ from splitbrain.checkers._common.calls import Anomaly, Call, build_evidence_per_
 from splitbrain.checkers._common.time_bounds import NEEDS_QUORUM, build_lateness_excuse_details
 from splitbrain.harness.faults import kinds
 from splitbrain.harness.faults.operations import list_fault_operations
+from splitbrain.harness.faults.timeline import NodeRestartTimeline, RestartSpan
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Validity, Verdict
 
@@ -35,6 +36,10 @@ class Span(NamedTuple):
 def get_span(call: Call) -> Span:
     """Return when an operation may have taken effect. The span of a crashed operation has no end."""
     return Span(call.begun.time / 1e9, call.ended.time / 1e9 if call.ended else inf)
+
+
+def _convert_restart(restart: RestartSpan) -> Span:
+    return get_span(Call(restart.first, restart.last))
 
 
 def compute_deadline(begin: float, seconds: float, interruptions: Iterable[Span]) -> float:
@@ -69,8 +74,6 @@ class Disturbances:
         for number, one in enumerate(operations):
             record = one.record if one.has_succeeded else kinds.FaultRecord()
             own = get_span(Call(one.begun, one.completed))
-            if record.restarted:
-                self.faults.append(Disturbance(own, kinds.KILL, kinds.FaultRecord(nodes=record.restarted)))
             if one.is_start:
                 # A start without a value may have been any variant, and an empty value gives the worst.
                 kind = one.kind if record.is_readable else kinds.get_fault_kind(one.fault.kind, {})
@@ -78,6 +81,11 @@ class Disturbances:
                 ends = (get_span(Call(stop.begun, stop.completed)).end for stop in stops)
                 end = inf if kind.safety_only else next(ends, inf)
                 self.faults.append(Disturbance(Span(own.begin, end), kind, record))
+        self._restarts = NodeRestartTimeline(history)
+        for restart in self._restarts.spans:
+            if restart.node is not None:
+                killed = kinds.FaultRecord(nodes=(restart.node,))
+                self.faults.append(Disturbance(_convert_restart(restart), kinds.KILL, killed))
         self.clock_faults = [
             Span(one.span.begin, inf)
             if isinstance(one.record, kinds.ClockRecord) and one.record.constant
@@ -100,11 +108,7 @@ class Disturbances:
 
     def list_restarts(self, node: str) -> list[Span]:
         """Return when the node may have been restarted."""
-        return [
-            one.span
-            for one in self.faults
-            if one.may_hit(node) and (one.kind.kills or one.kind.restarts != "never")
-        ]
+        return [*map(_convert_restart, self._restarts.list_spans(node))]
 
     def list_disk_losses(self, node: str) -> list[Span]:
         """Return when the node's disk may have been wiped, exchanged or damaged."""

@@ -514,7 +514,7 @@ class NodeRestartTimeline:
     """
 
     def __init__(self, history: History) -> None:
-        self._spans: list[RestartSpan] = []
+        self.spans: list[RestartSpan] = []
         self._active: dict[FaultId, Op] = {}
         """The invocation of the start of each fault that has not been stopped."""
         self._vague: set[FaultId] = set()
@@ -527,8 +527,8 @@ class NodeRestartTimeline:
                 self._add_recorded_starts(operation)
                 self._add_effects_of_kind(operation)
             else:  # Jepsen's `kill`, `start` and others
-                self._spans.append(RestartSpan(None, operation.begun, operation.completed))
-        self._spans += [RestartSpan(None, self._active[fault], None) for fault in self._vague]
+                self.spans.append(RestartSpan(None, operation.begun, operation.completed))
+        self.spans += [RestartSpan(None, self._active[fault], None) for fault in self._vague]
         self._by_node: dict[str, list[RestartSpan]] = {}
 
     def _add_recorded_starts(self, operation: FaultOperation) -> None:
@@ -536,10 +536,10 @@ class NodeRestartTimeline:
         if self._active:  # such a fault may have started the node in the background
             earlier = bisect_left(self._completions, first.index, key=lambda op: op.index)
             first = self._completions[earlier - 1] if earlier else first
-        self._spans += [RestartSpan(node, first, operation.completed) for node in operation.record.restarted]
+        self.spans += [RestartSpan(node, first, operation.completed) for node in operation.record.restarted]
         if operation.is_stop and operation.kind.stop_starts != "none":  # also a node that had crashed
             nodes = operation.record.nodes or ()
-            self._spans += [RestartSpan(node, operation.begun, operation.completed) for node in nodes]
+            self.spans += [RestartSpan(node, operation.begun, operation.completed) for node in nodes]
 
     def _add_effects_of_kind(self, operation: FaultOperation) -> None:
         fault, record = operation.fault, operation.record
@@ -547,24 +547,24 @@ class NodeRestartTimeline:
         # A start without a value may have been any variant, and an empty value gives the worst.
         kind = get_fault_kind(fault.kind, {}) if operation.is_start and not record.raw else operation.kind
         if kind.restarts == "during the operation":
-            self._spans.append(RestartSpan(None, begun, completed))
+            self.spans.append(RestartSpan(None, begun, completed))
         if not operation.is_start:
             for healed in [*filter(operation.ends, self._active)]:
                 start = self._active.pop(healed)
                 if healed in self._vague:
                     self._vague.remove(healed)
-                    self._spans.append(RestartSpan(None, start, completed))
+                    self.spans.append(RestartSpan(None, start, completed))
             return
         self._active.setdefault(fault, begun)
         if kind.restarts == "while it lasts" or (kind.kills and record.nodes is None):
             self._vague.add(fault)
         elif kind.kills:
-            self._spans += [RestartSpan(node, begun, completed) for node in record.nodes or ()]
+            self.spans += [RestartSpan(node, begun, completed) for node in record.nodes or ()]
 
     def list_spans(self, node: str) -> list[RestartSpan]:
         """Return when the node's process may have ended or started."""
         if node not in self._by_node:
-            self._by_node[node] = [span for span in self._spans if span.node in (node, None)]
+            self._by_node[node] = [span for span in self.spans if span.node in (node, None)]
         return self._by_node[node]
 
     def may_have_restarted(self, node: str, begin_ns: int, end_ns: int) -> bool:
