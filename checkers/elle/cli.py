@@ -311,7 +311,7 @@ def _require_file_format(file: str, wanted: str) -> None:
     with files.open_seekable(path) as opened:
         head = opened.read(1 << 16)
         # UTF-16 and UTF-32 have zero bytes, and can only be converted whole.
-        head = files.convert_to_utf8(path, head + opened.read(), []) if 0 in head else files.normalize(head)
+        head = files.convert_to_utf8(path, head + opened.read()) if 0 in head else files.normalize(head)
     is_empty = b"".join(head.split()) in (b"", b"[]")  # an empty history is valid in both formats
     is_json = formats.detect_format(head, formats.ReadOptions()).name == "json"
     if not is_empty and is_json != (wanted == "json"):

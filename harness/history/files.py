@@ -137,7 +137,7 @@ def read_decompressed(path: Path) -> bytes:
         return file.read()
 
 
-def convert_to_utf8(path: Path, data: bytes, warnings: list[str]) -> bytes:
+def convert_to_utf8(path: Path, data: bytes) -> bytes:
     """Convert a file's content to UTF-8, and `normalize` it. Raises BrokenHistory if it is not text."""
     for magic, what in _OTHER_FILES.items():
         if data.startswith(magic):
@@ -145,7 +145,7 @@ def convert_to_utf8(path: Path, data: bytes, warnings: list[str]) -> bytes:
     if data[257:263] in (b"ustar\0", b"ustar "):
         raise BrokenHistory(path, 1, "no history, but a tar archive: unpack it")
     try:
-        return normalize(text_files.decode_text(path, _drop_cut_character(data), warnings).encode())
+        return normalize(text_files.decode_text(path, _drop_cut_character(data)).encode())
     except text_files.UnsupportedEncoding as error:
         raise BrokenHistory(path, error.line, error.why) from error
 

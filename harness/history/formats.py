@@ -275,7 +275,7 @@ def _is_csv_data_row(data: bytes, position: int, separator: str, header: str) ->
 
 def _parse_records(path: Path, file: IO[bytes], options: ReadOptions) -> ParsedRecords:
     notes: list[str] = []
-    data = files.convert_to_utf8(path, file.read(), notes)
+    data = files.convert_to_utf8(path, file.read())
     format_ = detect_format(data, options)
     notes += _describe_preamble(path, format_)
     if format_.name == "empty":

@@ -1,4 +1,4 @@
-"""Reads users' files, such as histories, plans and inventories, in the encodings that editors save."""
+"""Reads users' files, such as histories, plans and inventories, in any form of Unicode."""
 
 from __future__ import annotations
 
@@ -7,15 +7,12 @@ import math
 import re
 import tomllib
 import unicodedata
-from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 from splitbrain.harness import limits
 from splitbrain.harness.limits import Limit
 
-_WINDOWS = "cp1252"
-_ACCENT_IN_WORD = re.compile(rb"(?<=[A-Za-z])[\x92\xc0-\xff]{1,2}")
 _YAML = re.compile(r"---|%YAML|- |[\w-]+:(?:\s|$)")
 _BARE_TEXT = re.compile(r"[=,][ \t\[]*([\w./][\w./:+ -]*?)[ \t]*(?=[,#\]}]|$)")
 _DEEP_KEY = re.compile(rf"""(?:\.[ \t]*(?:[\w-]+|"[^"\n]*"|'[^'\n]*')[ \t]*){{{limits.NESTING.default}}}""")
@@ -36,47 +33,16 @@ class UnsupportedEncoding(Exception):
         return f"{self.args[0]}:{self.line}: {self.why}"
 
 
-def decode_text(path: Path, data: bytes, warnings: list[str] | None = None) -> str:
-    """Decode a file's content from UTF-8, UTF-16, UTF-32 or Windows-1252. Raises UnsupportedEncoding.
+def decode_text(path: Path, data: bytes) -> str:
+    """Decode a file's content from UTF-8, UTF-16 or UTF-32. Raises UnsupportedEncoding.
 
-    Windows-1252 fits almost any bytes. So it is used only for text that looks Western, and a
-    warning is appended to `warnings`.
+    A code page is refused: the same bytes are text in many of them, so no library can name it for certain.
     """
-    # charset-normalizer judges by statistics, and mistakes some short files in each form of Unicode. The
-    # first bytes name that form with certainty.
     try:
         return data.decode(json.detect_encoding(data))
     except UnicodeDecodeError as error:
         line = error.object.count(b"\n", 0, error.start) + 1
-    with suppress(UnicodeDecodeError):
-        if "\0" not in (text := data.decode(_WINDOWS)):
-            if _has_unicode(data):  # one letter could become two different values
-                raise UnsupportedEncoding(
-                    path, line, "not UTF-8, although other parts of the file are Unicode"
-                )
-            if not _is_western(data):
-                raise UnsupportedEncoding(path, line, "not UTF-8, and its encoding cannot be told")
-            if warnings is not None:
-                warnings.append(f"{path}:{line}: not UTF-8; the file is read as Windows-1252")
-            return text
-    raise UnsupportedEncoding(path, line, "not UTF-8, UTF-16, UTF-32 or Windows-1252 text")
-
-
-def _is_western(data: bytes) -> bool:
-    """Return whether the bytes that are not ASCII may be text in Windows-1252."""
-    from charset_normalizer import from_bytes  # slow to import, and nodes lack it
-
-    # The library takes a word such as "Büro" for Chinese, because its "ür" is a character in Big5.
-    lines = [line for line in data.splitlines() if not _ACCENT_IN_WORD.sub(b"", line).isascii()]
-    matches = from_bytes(b"\n".join(lines))
-    return not lines or any(_WINDOWS in match.could_be_from_charset for match in matches)
-
-
-def _has_unicode(data: bytes) -> bool:
-    """Return whether the data has a byte-order mark, a JSON escape, or a line or a string in UTF-8."""
-    pieces = (one for one in re.split(rb'[\r\n"]', data) if not one.isascii())
-    has_utf8 = any(one.decode(errors="ignore").encode() == one for one in pieces)
-    return has_utf8 or re.search(rb"\xef\xbb\xbf|\\u(?!00[0-7])[0-9a-fA-F]{4}", data) is not None
+        raise UnsupportedEncoding(path, line, "not UTF-8, UTF-16 or UTF-32 text") from None
 
 
 def read_text(path: Path, size: Limit = limits.TEXT_FILE) -> str:

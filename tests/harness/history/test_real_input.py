@@ -342,15 +342,12 @@ ACCENTED = "process,type,f,value\n0,invoke,write,é\n0,ok,write,é\n1,invoke,rea
 
 
 @pytest.mark.parametrize("is_large", [False, True])
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be", "utf-32-le", "cp1252"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be", "utf-32-le"])
 def test_the_encoding_changes_no_verdict(check, saved, monkeypatch, encoding, is_large):
     if is_large:
         read_as_large(monkeypatch)
     code, output = check(saved(f"{ACCENTED}é\n".encode(encoding)))
-    assert (code, "is read as Windows-1252" in output) == (
-        VALID,
-        encoding == "cp1252",
-    )
+    assert code == VALID
     code, output = check(saved(f"{ACCENTED}€\n".encode(encoding)))
     assert (code, "€" in output) == (INVALID, True)
 
@@ -360,7 +357,7 @@ def test_a_history_in_two_encodings_is_refused(check, saved, monkeypatch, is_lar
     if is_large:
         read_as_large(monkeypatch)
     code, output = check(saved(ACCENTED.encode() + "é\n".encode("cp1252")))
-    assert (code, ":5: not UTF-8, although other parts of the file are" in output) == (BROKEN, True)
+    assert (code, ":5: not UTF-8, UTF-16 or UTF-32 text" in output) == (BROKEN, True)
 
 
 def test_cells_are_strings_to_the_kv_model(check, saved):

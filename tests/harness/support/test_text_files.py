@@ -1,8 +1,5 @@
 """A file gives the same text in each supported encoding, or an error that names the cause."""
 
-import subprocess
-import sys
-from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -22,8 +19,7 @@ ASCII = st.text(st.characters(min_codepoint=9, max_codepoint=126), min_size=1)
 @example("Ã©", "utf-8")
 @example("# coding: cp1252\né", "utf-8")
 def test_valid_utf8_is_never_taken_for_anything_else(text, encoding):
-    warnings = []
-    assert (decode_text(PATH, text.encode(encoding), warnings), warnings) == (text, [])
+    assert decode_text(PATH, text.encode(encoding)) == text
 
 
 @given(st.text(CHARACTERS, min_size=2), st.text("\0a\n"))
@@ -39,38 +35,12 @@ def test_utf16_and_utf32_need_no_mark_if_they_start_with_ascii(start, rest, enco
     assert decode_text(PATH, (start + rest).encode(encoding)) == start + rest
 
 
-@given(st.lists(st.tuples(ASCII, st.sampled_from("éÜßñ€“…Š")).map("".join), min_size=1).map("".join))
-def test_windows_1252_is_read_with_a_warning_or_refused_but_never_garbled(text):
-    warnings = []
-    with suppress(UnsupportedEncoding):
-        assert decode_text(PATH, text.encode("cp1252"), warnings) == text
-        assert len(warnings) == 1
-
-
-@pytest.mark.parametrize(
-    "text",
-    [
-        "é",
-        "Müller",
-        "Büro",
-        "São Paulo",
-        "ação",
-        "it’s",
-        "Größe ändern",
-        "«\xa0café\xa0»",
-        "naïve – test…",
-        "£5",
-        "æøå",
-    ],
-)
-def test_western_text_in_windows_1252_is_read(text):
-    line = f'name = "{text}"\n'
-    assert decode_text(PATH, line.encode("cp1252")) == line
-
-
 @pytest.mark.parametrize(
     ("text", "encoding"),
     [
+        ("Größe", "cp1252"),
+        ("Łódź", "cp1250"),
+        ("şğ", "cp1254"),
         ("東京", "shift_jis"),
         ("テスト", "shift_jis"),
         ("привет", "cp1251"),
@@ -79,33 +49,27 @@ def test_western_text_in_windows_1252_is_read(text):
         ("Αθήνα", "cp1253"),
     ],
 )
-def test_another_code_page_is_refused_although_windows_1252_fits_its_bytes(text, encoding):
+def test_a_code_page_is_refused_and_never_garbled(text, encoding):
     data = f'nodes = 1\nenv = {{ CITY = "{text}" }}\nport = 8080\n'.encode(encoding)
     with pytest.raises(UnsupportedEncoding, match=r"^file:2: .*save the file as UTF-8$"):
         decode_text(PATH, data)
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "cp1252", "utf-16-le"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le"])
 @pytest.mark.parametrize("lines", [1, 1000, 700_000])
 def test_one_accented_letter_is_found_far_from_the_start(encoding, lines):
     text = "0,invoke,write,1\n" * lines + "0,ok,write,é\n" + "0,ok,write,1\n" * 77
     assert decode_text(PATH, text.encode(encoding)).splitlines()[lines] == "0,ok,write,é"
 
 
-@pytest.mark.parametrize("text", ["„groß“", "«\xa0café\xa0»", "“AMANHÃ”"])
-def test_windows_1252_may_contain_utf8_by_accident(text):
-    text = f"Größe, Müller, Zürich, Straße, élève, naïve\n{text}"
-    assert decode_text(PATH, text.encode("cp1252")) == text
-
-
 @pytest.mark.parametrize(
     ("data", "said"),
     [
-        pytest.param(b"\xc3\xa9\n\xe9\n", "file:2: not UTF-8, although", id="two encodings"),
-        pytest.param("привет\n".encode() + "привет".encode("cp1251"), "file:2: not UTF-8, al", id="Cyrillic"),
-        pytest.param('"привет"\n"привет'.encode()[:-1], "file:2: not UTF-8, although", id="cut in a letter"),
-        pytest.param(b'["\xc3\xa9", "\xe9"]', "file:1: not UTF-8, although", id="two in one line"),
-        pytest.param(b'"\\u043f"\n"\xef"', "file:2: not UTF-8, although", id="an escape"),
+        pytest.param(b"\xc3\xa9\n\xe9\n", "file:2: not UTF-8", id="two encodings"),
+        pytest.param("привет\n".encode() + "привет".encode("cp1251"), "file:2: not UTF-8", id="Cyrillic"),
+        pytest.param('"привет"\n"привет'.encode()[:-1], "file:2: not UTF-8", id="cut in a letter"),
+        pytest.param(b'["\xc3\xa9", "\xe9"]', "file:1: not UTF-8", id="two in one line"),
+        pytest.param(b'"\\u043f"\n"\xef"', "file:2: not UTF-8", id="an escape"),
         pytest.param(b"\xef\xbb\xbfa\n\xe9\n", "file:2: not UTF-8", id="a false mark"),
         pytest.param(b"a\n\x81\n", "file:2: not UTF-8, UTF-16", id="no such character"),
         pytest.param(b"a\n" * 6_000_000 + b"\x81", "file:6000001: not UTF-8", id="late in a large file"),
@@ -121,13 +85,3 @@ def test_other_bytes_are_refused(data, said):
 def test_line_ends_and_the_marks_of_joined_files_are_dropped(tmp_path):
     (path := tmp_path / "file").write_bytes("a\r\n".encode("utf-8-sig") + "b\rc\n".encode("utf-8-sig"))
     assert read_text(path) == "a\nb\nc\n"
-
-
-def test_utf8_does_not_load_the_library():
-    program = """
-import sys
-from splitbrain.harness.support.text_files import decode_text
-decode_text("file", b"\\xc3\\xa9")
-assert "charset_normalizer" not in sys.modules
-"""
-    subprocess.run([sys.executable, "-c", program], check=True)

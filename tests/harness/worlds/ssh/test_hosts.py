@@ -205,7 +205,7 @@ def test_a_file_yields_the_hosts_that_its_own_tool_sees(files, expected, tmp_pat
     assert listed(write(tmp_path, files)) == expected
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "latin-1"])
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-le", "utf-16-be"])
 @pytest.mark.parametrize("text", ["[db]\ndb1:1", f"{YAML}      ansible_port: 1", "Host db1\n Port 1"])
 def test_encodings_and_line_endings_change_nothing(text, encoding, tmp_path) -> None:
     (tmp_path / "file").write_text(f"# Büro\n{text}\n", encoding, newline="\r\n")
