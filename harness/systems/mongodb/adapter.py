@@ -23,6 +23,7 @@ from typing import Any
 from splitbrain.harness import limits
 from splitbrain.harness.history import VersionedValue
 from splitbrain.harness.records.known import KnownResult
+from splitbrain.harness.records.promises import ASYNCHRONOUS_REPLICATION
 from splitbrain.harness.support.remedies import describe_missing_dependency
 from splitbrain.harness.support.waiting import Polls
 from splitbrain.harness.systems import Exemption, Options, Promise, System, format_log_tail
@@ -103,18 +104,18 @@ class MongoDB(System):
         promised = {"register": COMMITTED, "set": converges, "counter": converges}
         if concern == "linearizable":
             promised |= {"register": LINEARIZABLE, "counter": LINEARIZABLE}
-        elif concern == "local":  # such reads show writes that may be rolled back
-            promised = {name: replace(one, given=False) for name, one in promised.items()}
+        # A local read shows writes that may be rolled back. Transactions have their own read concern.
+        reads_uncommitted = {*promised} if concern == "local" else set()
         promised |= dict.fromkeys(("append", "wr", "bank", "long-fork"), SNAPSHOT)
         promised["inserts"] = replace(SNAPSHOT, sentence="Transactions that create documents are isolated")
         is_majority = get_setting(options, "write_concern") == "majority"
         if is_majority:  # any other write may be acknowledged before a majority read can see it
             promised = require_fresh_reads_of_lone_server(promised, options)
-        unless = () if mongodb_settings.is_journaled(options) else (UNJOURNALED,)
-        return {
-            name: replace(one, given=one.given and is_majority, unless=unless)
-            for name, one in promised.items()
-        }
+        unjournaled = () if mongodb_settings.is_journaled(options) else (UNJOURNALED,)
+        for name, one in promised.items():
+            may_roll_back = name in reads_uncommitted or not is_majority
+            promised[name] = replace(one, unless=ASYNCHRONOUS_REPLICATION if may_roll_back else unjournaled)
+        return promised
 
     def find_setup_problem(self, options: Options) -> str | None:
         if wrong := mongodb_settings.find_setting_error(options):

@@ -43,6 +43,10 @@ STORAGE = "NATS documentation, JetStream: Persistent and Consistent distributed 
 UNSYNCED = Exemption("power cut", "NATS documentation, JetStream: Syncing data to disk", recovers=False)
 """One node is enough: it can rejoin without its last writes, and form a majority with a node that lags. Its
 files may also be torn, and the documentation promises no automatic recovery from that."""
+IN_MEMORY = Exemption(
+    "crash", "NATS documentation, Streams: StorageType", only_loses_writes=False, covers_clean_stops=True
+)
+"""A stream that has lost its messages also gives out their sequence numbers again."""
 
 LOST_UPDATE = "https://github.com/nats-io/nats-server/issues/4320"
 STALE_LEADER = "https://github.com/nats-io/nats-server/pull/7748"
@@ -119,10 +123,10 @@ class Nats(System):
             "lifecycle": Promise(changes, STORAGE, "consistent-prefix", unless=unless),
             "queue": Promise(queue, STORAGE, "at-least-once", unless=unless),
             "register": Promise(keys, STORAGE, "consistent-prefix", unless=unless),
-            "stream": Promise(
-                stream, STORAGE, unless=recent, given=nats_settings.is_log_stream_durable(options)
-            ),
         }
+        if not nats_settings.may_log_stream_discard(options):
+            volatile = (IN_MEMORY,) if nats_settings.is_log_stream_volatile(options) else ()
+            promises["stream"] = Promise(stream, STORAGE, unless=(*recent, *volatile))
         return require_fresh_reads_of_lone_server(promises, options)
 
     def find_setup_problem(self, options: Options) -> str | None:

@@ -63,6 +63,7 @@ _HARMLESS_STREAM_FIELDS = frozenset(
     | {"allow_rollup_hdrs", "allow_msg_ttl", "allow_atomic"}
 )
 """The fields with which a stream still keeps every message on disk."""
+_VOLATILE_STORAGE = {"storage": "memory", "persist_mode": "async"}
 
 
 def get_server_command(options: Options) -> Sequence[str]:
@@ -97,12 +98,15 @@ def build_object_config(options: Options) -> dict[str, Any]:
     return shared | {"num_replicas": get_replica_count(options)}
 
 
-def is_log_stream_durable(options: Options) -> bool:
-    """Return whether the log stream is sure to keep all messages on disk.
+def may_log_stream_discard(options: Options) -> bool:
+    """Return whether a `stream.FIELD` setting, such as a limit, may remove messages without any fault."""
+    return not build_log_stream_config(options).keys() <= {*_HARMLESS_STREAM_FIELDS, *_VOLATILE_STORAGE}
 
-    The result is False if a `stream.FIELD` setting could limit the stream or store it in memory.
-    """
-    return build_log_stream_config(options).keys() <= _HARMLESS_STREAM_FIELDS
+
+def is_log_stream_volatile(options: Options) -> bool:
+    """Return whether the log stream acknowledges messages that are only in a server's memory."""
+    config = build_log_stream_config(options)
+    return any(config.get(field) == value for field, value in _VOLATILE_STORAGE.items())
 
 
 def is_every_write_fsynced(options: Options) -> bool:

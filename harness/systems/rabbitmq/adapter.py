@@ -149,18 +149,20 @@ class RabbitMQ(System):
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
         replicated = "A confirmed message is with a majority, and is delivered at least once"
-        is_kept = rabbitmq_settings.is_queue_lossless(options)
-        queue = Promise(replicated, _QUORUM_QUEUES, "at-least-once", given=is_kept)
-        log = Promise(replicated, _QUORUM_QUEUES, "at-least-once,consumed", given=is_kept)
+        promised = {}
+        if rabbitmq_settings.is_queue_lossless(options):  # otherwise a loss would need no fault
+            promised["queue"] = Promise(replicated, _QUORUM_QUEUES, "at-least-once")
+            promised["stream"] = Promise(replicated, _QUORUM_QUEUES, "at-least-once,consumed")
         if get_setting(options, "log") == "stream":  # which leaves it to the kernel when to sync
-            log = Promise(replicated, _STREAMS, "at-least-once", unless=(Exemption("power cut", _STREAMS),))
+            unsynced = (Exemption("power cut", _STREAMS),)
+            promised["stream"] = Promise(replicated, _STREAMS, "at-least-once", unless=unsynced)
         if get_setting(options, "queue") == "classic-mirrored":
             mirrored = "A confirmed message is with all mirrors, and is delivered at least once"
             source = "RabbitMQ documentation, Classic Queue Mirroring"
             # A failover to an unsynchronised mirror loses messages, and so does healing a partition.
             unless = ASYNCHRONOUS_REPLICATION if len(options.nodes) > 1 else ()
             return {"queue": Promise(mirrored, source, "at-least-once", unless=unless)}
-        return {"queue": queue, "stream": log}
+        return promised
 
     def find_setup_problem(self, options: Options) -> str | None:
         programs = {(options.agent or [SERVER])[0]: "rabbitmq-server", "erl_call": "erlang-base"}

@@ -48,7 +48,6 @@ if TYPE_CHECKING:  # clients import adapters on hosts that have only the standar
 SENTINELS = "Redis documentation, High availability with Redis Sentinel"
 WAIT = "Redis documentation, WAIT"
 PERSISTENCE = "Redis documentation, Redis persistence"
-EVICTION = "Redis documentation, Key eviction"
 
 SERVER = "protected-mode no\nappendonly yes\nrepl-diskless-sync-delay 0\n"
 SENTINEL = """protected-mode no
@@ -107,7 +106,8 @@ class Redis(System):
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
         source = WAIT if get_required_replica_acks(options) else SENTINELS
-        evicts = collect_setting_values(options, "maxmemory-policy", "noeviction") != {"noeviction"}
+        if _may_evict_keys(options):  # no fault would explain such a loss, or tell it from a bug
+            return {}
         if len(options.nodes) == 1:
             # A container may persist nothing.
             unless = (
@@ -116,8 +116,6 @@ class Redis(System):
                 else _list_faults_that_lose_writes(options)
             )
             alone = Promise("One server is linearizable", PERSISTENCE, "linearizable", unless=unless)
-            if evicts:
-                alone = Promise("An acknowledged write is not evicted", EVICTION, "linearizable", given=False)
             # The collections' checkers cannot tell which write was lost.
             lax = replace(alone, unless=tuple(replace(one, window_seconds=None) for one in alone.unless))
             return {
@@ -125,7 +123,7 @@ class Redis(System):
                 **dict.fromkeys(COLLECTIONS, lax),
                 **dict.fromkeys(("set", "lifecycle"), alone),
             }
-        replicated = partial(Promise, source=source, given=not evicts, unless=ASYNCHRONOUS_REPLICATION)
+        replicated = partial(Promise, source=source, unless=ASYNCHRONOUS_REPLICATION)
         return {
             "lifecycle": replicated("Updates and deletions persist"),
             "register": replicated("Single keys are linearizable"),
@@ -305,6 +303,13 @@ async def _fetch_master_with_most_replicas(cluster: Cluster, options: Options) -
     )
     replicas = {node: len(role[2]) for node, role in roles.items() if role[0] == "master"}
     return max(replicas, key=replicas.__getitem__, default=None)
+
+
+def _may_evict_keys(options: Options) -> bool:
+    """Return whether keys without an expiry may be evicted. The `volatile-` policies spare them."""
+    policies = collect_setting_values(options, "maxmemory-policy", "noeviction")
+    has_limit = options.adopted or collect_setting_values(options, "maxmemory", "0") != {"0"}
+    return has_limit and any(policy.startswith("allkeys-") for policy in policies)
 
 
 def _list_faults_that_lose_writes(options: Options) -> tuple[Exemption, ...]:

@@ -88,8 +88,8 @@ def test_a_compare_and_set_needs_its_write_concern(kv):
         ({}, "consistent", (True, None, [])),
         ({}, "stale", (True, "consistent-prefix", [])),
         ({"read_concern": "majority"}, "consistent", (True, "consistent-prefix", [])),
-        ({"read_concern": "local"}, "consistent", (False, "consistent-prefix", [])),
-        ({"write_concern": "1"}, "consistent", (False, None, [])),
+        ({"read_concern": "local"}, "consistent", (True, "consistent-prefix", ["failover", "crash"])),
+        ({"write_concern": "1"}, "consistent", (True, None, ["failover", "crash"])),
         ({"config.writeConcernMajorityJournalDefault": "false"}, "consistent", (True, None, ["crash"])),
     ],
 )

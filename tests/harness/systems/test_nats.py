@@ -117,15 +117,18 @@ def test_a_wrong_setting_is_named(extra, message):
 
 
 @pytest.mark.parametrize(
-    ("extra", "is_given"),
+    ("extra", "faults"),
     [
-        ({"stream__compression": "s2"}, True),
-        ({"stream__max_msgs": "5"}, False),
-        ({"stream__storage": "memory"}, False),
+        ({"stream__compression": "s2"}, ["power cut"]),
+        ({"stream__storage": "file"}, ["power cut"]),
+        ({"stream__storage": "memory"}, ["power cut", "crash"]),
+        ({"stream__max_msgs": "5"}, None),
     ],
 )
-def test_a_stream_that_may_discard_messages_promises_nothing(extra, is_given):
-    assert Nats().promises(with_settings(**extra))["stream"].given == is_given
+def test_a_stream_loses_messages_only_in_a_named_fault_or_promises_nothing(extra, faults):
+    promise = Nats().promises(with_settings(**extra)).get("stream")
+    assert (promise and [one.after for one in promise.unless]) == faults
+    assert promise is None or promise.given
 
 
 def test_recovery_from_a_power_cut_is_promised_only_with_every_write_synced():

@@ -100,7 +100,7 @@ def test_weaker_settings_weaken_the_promises():
         return RabbitMQ().promises(Options(NODES, servers=3, extra=extra))["stream"]
 
     assert promise().is_unconditional
-    assert not promise(**{"x-max-length": "5"}).given
+    assert RabbitMQ().promises(Options(NODES, servers=3, extra={"x-max-length": "5"})) == {}
     assert [one.after for one in promise(log="stream").unless] == ["power cut"]
 
 

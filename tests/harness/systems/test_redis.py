@@ -209,12 +209,22 @@ def test_a_setting_reaches_the_server_as_text() -> None:
     assert build_start_script(options).endswith("../redis.conf --a '$(b)' c")
 
 
-@pytest.mark.parametrize(
-    "weakening", ["appendonly=no", "no-appendfsync-on-rewrite=yes", "maxmemory-policy=x"]
-)
+@pytest.mark.parametrize("weakening", ["appendonly=no", "no-appendfsync-on-rewrite=yes"])
 def test_a_setting_that_weakens_durability_weakens_the_promise(weakening: str) -> None:
     options = Options(("n1",), servers=1, extra=dict([("appendfsync", "always"), weakening.split("=")]))
     assert not Redis().promises(options)["set"].is_unconditional
+
+
+@pytest.mark.parametrize("nodes", [("n1",), NODES])
+@pytest.mark.parametrize(
+    ("policy", "limit", "evicts"),
+    [("allkeys-lru", "1mb", True), ("allkeys-lru", "0", False), ("volatile-lru", "1mb", False)],
+)
+def test_eviction_excuses_no_loss(nodes: tuple[str, ...], policy: str, limit: str, evicts: bool) -> None:
+    options = Options(nodes, servers=len(nodes), extra={"maxmemory-policy": policy, "maxmemory": limit})
+    promises = Redis().promises(options)
+    assert (not promises) == evicts
+    assert all(one.given for one in promises.values())
 
 
 def test_a_copy_has_the_values_of_every_type(port: int) -> None:
