@@ -23,7 +23,7 @@ from splitbrain.harness.reading.judge.exemptions import apply_terms
 from splitbrain.harness.reading.judge.judgement import collect_sentences
 from splitbrain.harness.reading.judge.timed_checks import CHECK_TIMEOUT, run_checker_with_timeout
 from splitbrain.harness.records.promises import Promise
-from splitbrain.harness.scripted import promised
+from splitbrain.harness.scripted import promised, unserved
 from splitbrain.harness.scripted.nemesis import ScriptedFaults
 from splitbrain.harness.scripted.witness import Witness
 from splitbrain.harness.systems.described.system import DescribedSystem
@@ -68,6 +68,8 @@ class _Group:
 
     promise: Promise
     checker: Checker
+    is_promised: bool
+    """False if the checker asks more than the system or the test, so that a violation is only a doubt."""
     events: list[Op] = field(default_factory=list)
 
 
@@ -103,6 +105,10 @@ class RequestChecks:
         """Whether the test has had a way to change a key without recording it. That only selects advice."""
         self.recorded_functions: set[str] = set()
         """The functions of the calls that the test has made with its own client."""
+        self.client_processes: set[int | str] = set()
+        """The processes of the calls that the test has made with the system's client."""
+        self.recovered_at = 0
+        """The number of events when `wait_for_recovery()` last returned."""
         self._test, self._faults = test, faults
         self._lock = threading.RLock()
         self._revealed: list[Op] = []
@@ -272,17 +278,26 @@ class RequestChecks:
         for key, events in by_key.items():
             if key in self._faults.load_keys:
                 closing.leave_out(events, "the workload uses their keys too")
-            elif self._has_own_model(events):
+            elif self._has_own_model(events, promises):
                 closing.leave_out(events, "they follow the last check() with their model")
             else:
                 self._sort_key(events, promises, closing)
         self.has_other_access |= any(closing.unjudged.values())
         return closing
 
-    def _has_own_model(self, events: Sequence[Op]) -> bool:
+    def _has_own_model(self, events: Sequence[Op], promises: Mapping[str, Promise]) -> bool:
         """Return whether the user has chosen a key's model. `read`, `write` and `cas` keep their promise."""
-        others = {op.f for op in events} - _REGISTER
-        return bool(others) and not self._own_functions.isdisjoint([None, *others])
+        used = {op.f for op in events}
+        if not self._own_functions.isdisjoint(used - _REGISTER):
+            return True
+        if None not in self._own_functions:
+            return False
+        # A `Checker` names no functions, so it replaces the promise only for those that the promise lacks.
+        model = promised.choose_model(events)
+        functions = promised.get_functions(model)
+        is_known = all(promised.translate(f, functions) in functions for f in used)
+        has_promise = model == promised.REGISTER or promised.find_promise(model, events, promises) is not None
+        return not (is_known and has_promise)
 
     def _sort_key(self, events: Sequence[Op], promises: Mapping[str, Promise], closing: _Closing) -> None:
         """Add one key's events to `closing`."""
@@ -301,14 +316,19 @@ class RequestChecks:
         if model == "counter":
             known = promised.read_missing_counter_as_zero(known)
         initial = promised.find_initial_value(model, known)
-        if promise is None or (checker := promised.build_checker(model, promise, initial)) is None:
+        checker = promise and promised.build_checker(model, promise, initial)
+        is_promised = checker is not None
+        if not is_promised and model in promised.UNAMBIGUOUS_MODELS and self._list_unchecked(events):
+            promise = promised.DEFAULT_PROMISE  # linearizable calls keep any weaker promise too
+            checker = promised.build_checker(model, promise, initial)
+        if promise is None or checker is None:
             unordered = [op for op in events if promised.translate(op.f, functions) in functions]
             closing.leave_out(unordered, "the system promises no order for them")
         elif not _can_show_violation(known):
             closing.unread_keys.update(op.key for op in self._list_unchecked(events))
         elif not _is_constant(known):
-            alike = model, str(promise), repr(initial)
-            closing.groups.setdefault(alike, _Group(promise, checker)).events.extend(known)
+            alike = model, str(promise), is_promised, repr(initial)
+            closing.groups.setdefault(alike, _Group(promise, checker, is_promised)).events.extend(known)
 
     def _judge_closing(self, closing: _Closing) -> Verdict | None:
         """Return the worst verdict on the requests, or None if nothing has judged or doubted them."""
@@ -328,6 +348,12 @@ class RequestChecks:
         faults = [op for op in self._reveal() if op.process == NEMESIS]
         events = sorted([*faults, *group.events], key=lambda op: op.index)
         verdict = self._judge_keys(checker, events)
+        if verdict.valid == "invalid" and not group.is_promised:
+            why = (
+                "the calls are not linearizable, and the system promises no other order for them. End the "
+                "test with cluster.check() and the model that you expect, or call cluster.ignore_keys()."
+            )
+            return _make_undecided(verdict, why)
         if verdict.valid == "invalid" and any(op.key in mixed_keys for op in events):
             certain = self._judge_keys(checker, [op for op in events if op.key not in mixed_keys])
             why = (
@@ -344,22 +370,30 @@ class RequestChecks:
     def _explain_missing_verdict(self, closing: _Closing) -> str | None:
         """Return why the test cannot pass although it shows no violation, or None if it can."""
         for why, events in closing.unjudged.items():
-            functions = {op.f for op in self._list_unchecked(events)} & self.recorded_functions
-            if functions:
+            if functions := {op.f for op in self._list_unchecked(events) if self._is_call(op)}:
                 return (
                     f"Nothing has judged the recorded calls ({_format_names(functions)}), because {why}. "
                     "End the test with cluster.check() and their model, or name them in "
                     "cluster.ignore_calls() or cluster.ignore_keys()."
                 )
         requests = [op for op in self._list_unignored_events() if op.process != NEMESIS]
-        # Only the test's assertions judge an HTTP request, and its response is no success of a call.
-        calls = [op for op in requests if op.key is not None or op.f in self.recorded_functions]
+        calls = [*filter(self._is_call, requests)]
         if calls and not any(map(_is_answer, calls)):
             return (
                 "No request of the test has succeeded, so the system was not tested. Write a value first, "
                 "or name the requests that are meant to fail in cluster.ignore_calls()."
             )
-        return None
+        return unserved.describe(self.list_unserved_calls())
+
+    def _is_call(self, event: Op) -> bool:
+        """Return whether the event is no HTTP request, which only the test's assertions judge."""
+        return event.f in self.recorded_functions or event.process in self.client_processes
+
+    def list_unserved_calls(self) -> list[Op]:
+        """Return the failures that no fault excuses, and that no success of the same kind makes up for."""
+        with self._lock:
+            events = [op for op in self._list_unignored_events() if op.key not in self._faults.load_keys]
+            return unserved.list_unserved_calls(events, self.recovered_at, self.client_processes)
 
     def _list_unchecked(self, events: Iterable[Op]) -> list[Op]:
         """Return the invocations that no `check()` has judged."""

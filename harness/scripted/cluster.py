@@ -338,6 +338,7 @@ class ScriptedCluster:
 
         try:
             self.wait_until(lambda: self._session.query(has_recovered), timeout=bound)
+            self._session.checks.recovered_at = self._session.checks.count_events()
         except WaitTimeout as error:
             active = self._faults.active
             harms = (one.kind for one in active if not (one.kind.kills or one.kind.pauses))

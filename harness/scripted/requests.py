@@ -8,6 +8,7 @@ import inspect
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from types import MethodType
 from typing import Any
 
@@ -101,15 +102,25 @@ class BlockingClient:
 
         text = f"{name}({', '.join(map(repr, arguments))})"
         operation = None if name == "close" else build_operation(connection, name, arguments)
+        session.checks.client_processes.add(connection.process)
         try:
             result = send_request(session, Request(self._node, text, operation), perform)
         except Exception as error:
+            if operation is not None and isinstance(error, Refused | Indeterminate):
+                session.failed_calls[operation.f, operation.key] = partial(
+                    _send_again, session, name, arguments
+                )
             if connection.client is None or not isinstance(error, Refused):
                 connection.continue_as(next(session.processes))
             self._idle.append(connection)
             raise
         self._idle.append(connection)
         return result
+
+
+def _send_again(session: Session, name: str, arguments: Sequence[Any], node: str) -> None:
+    with suppress(Refused, Indeterminate):
+        getattr(BlockingClient(session, node), name)(*arguments)
 
 
 def get_function_name(method: str) -> str:

@@ -48,6 +48,7 @@ from splitbrain.harness.worlds.sim import Sim
 _Result = TypeVar("_Result")
 
 _FIRST_PROCESS_BESIDE_LOAD = 1_000_000
+_RETRY_PAUSE_SECONDS = 0.5
 _SECOND_THREAD = (
     "a second thread has called a simulated cluster, whose runs would then not repeat; "
     "use one thread, or real processes"
@@ -111,6 +112,8 @@ class Session:
         """What to do on the run's thread when the test ends."""
         self.open_calls: set[Callable[[], None]] = set()
         """For each recorded call that is under way, what ends it as unknown."""
+        self.failed_calls: dict[tuple[str, object], Callable[[str], None]] = {}
+        """By function and key, what sends the last failed call of the system's client again, to a node."""
         self.postponed: list[Callable[[], None]] = []
         """The ends of the faults whose blocks an exception has left. They wait for the main thread's next
         call, so that the user can examine the faults if that exception fails the test."""
@@ -306,17 +309,34 @@ class Session:
         with self._signals, self._lock:
             try:
                 if not outcome.get("failure"):  # a failed assertion gives the failure its name
-                    self._check_promise()
+                    self._check_promise(is_complete=outcome.keys().isdisjoint(("unfinished", "during")))
             finally:
                 check = self.checks.latest
                 self._submit_end(outcome if check is None else {**outcome, "check": check.encode()})
             return self._outcome.result()
 
-    def _check_promise(self) -> Verdict | None:
+    def _check_promise(self, *, is_complete: bool = True) -> Verdict | None:
         if self._has_checked_promise:
             return None
         self._has_checked_promise = True
+        if is_complete and not self.errors:
+            with suppress(RunEnded):
+                self._repeat_unserved_calls()
         return self.checks.check_promises()
+
+    def _repeat_unserved_calls(self) -> None:
+        """Give the system its time to recover, if the test's last reads or updates have failed."""
+        if not self.failed_calls:
+            return
+        deadline = self.read_clock() + self.test.system.get_max_recovery_seconds(self.test.options)
+        for node in itertools.cycle(self.test.options.client_nodes):  # a replica may refuse all writes
+            unserved = [(op.f, op.key) for op in self.checks.list_unserved_calls()]
+            repeats = [self.failed_calls[one] for one in unserved if one in self.failed_calls]
+            if not repeats or self.read_clock() > deadline:
+                return
+            self.sleep(_RETRY_PAUSE_SECONDS)
+            for repeat in repeats:
+                repeat(node)
 
     def has_unreported_failure(self, results: Results) -> bool:
         """Return whether the run has not passed, for another reason than one that a test has seen.

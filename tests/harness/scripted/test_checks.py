@@ -15,6 +15,7 @@ from splitbrain.harness.history import History, Op
 from splitbrain.harness.scripted import checking
 from splitbrain.harness.scripted.witness import Witness
 from splitbrain.harness.store import read_results
+from splitbrain.harness.systems.consul_api.client import ConsulKV
 
 pytestmark = pytest.mark.filterwarnings("ignore:splitbrain")
 
@@ -71,12 +72,16 @@ def test_the_close_permits_only_the_losses_of_the_promise(start, tmp_path, monke
     assert "Registers are linearizable" in (tmp_path / "latest/report.html").read_text()
 
 
-def test_without_a_promise_the_close_judges_only_a_test_that_records_calls(start, tmp_path, monkeypatch):
+def test_without_a_promise_the_close_blames_only_a_test_that_records_calls(start, tmp_path, monkeypatch):
     monkeypatch.setattr(Proconsul, "promises", lambda *_: {})
     with start() as cluster:
         cluster.client("n1").write("x", 1)
         cluster.client("n1").read("x")
-    assert "(read, write), because the system promises no order" in read_results(tmp_path / "latest").summary
+    assert read_results(tmp_path / "latest").outcome == "valid"
+    with pytest.raises(AssertionError, match=r"(?s)unknown.*promises no other order"), start() as cluster:
+        cluster.client("n1").write("x", 1)
+        cluster.request("n1", "DELETE", "/v1/kv/x")
+        cluster.client("n1").read("x")
     with pytest.raises(AssertionError, match="Recorded calls are linearizable"), start() as cluster:
         write(cluster, "x", 1)
         read(cluster, "x", None)
@@ -238,6 +243,71 @@ def test_a_recorded_call_that_nothing_judges_must_be_named(start, arguments, is_
         read(cluster, "x", 1)
         if is_named:
             cluster.ignore_calls(arguments[0])
+
+
+@pytest.mark.parametrize("is_named", [False, True])
+def test_a_call_of_the_client_that_nothing_judges_must_be_named(start, is_named):
+    with fail_if(not is_named, r"(?s)unknown.*calls \(scan\)"), start() as cluster:
+        cluster.client("n1").write("x", 1)
+        cluster.client("n1").scan("y")
+        if is_named:
+            cluster.ignore_calls("scan")
+
+
+class Indifferent:
+    name = "indifferent"
+
+    def check(self, history):
+        return splitbrain.Verdict(checker=self.name, valid="valid", summary="")
+
+
+@pytest.mark.parametrize("value", [1, None])
+def test_a_users_checker_does_not_replace_the_promise(start, value):
+    with fail_if(value is None, "invalid"), start() as cluster:
+        call(cluster, "set", "x", 1)
+        call(cluster, "get", "x", result=value)
+        cluster.check(Indifferent())
+
+
+def fail(cluster, *arguments):
+    with suppress(OSError), cluster.record("n1", *arguments):
+        raise OSError("broken")
+
+
+@pytest.mark.parametrize("arguments", [("get", "x"), ("set", "x", 2)])
+@pytest.mark.parametrize("when", ["during", "after", "after, but once"])
+def test_only_a_fault_or_a_success_excuses_a_failed_call(start, arguments, when):
+    with fail_if(when == "after", "(?s)unknown.*no fault was in effect"), start() as cluster:
+        write(cluster, "x", 1)
+        with cluster.pause("n1"):
+            fail(cluster, *arguments)
+        cluster.wait_for_recovery()
+        if when != "during":
+            fail(cluster, *arguments)
+        if when == "after, but once":
+            write(cluster, "x", 3)
+            read(cluster, "x", 3)
+
+
+@pytest.mark.parametrize("jams", [False, True])
+@pytest.mark.parametrize("waits", [False, True])
+def test_the_close_repeats_a_write_that_failed_after_the_fault(start, monkeypatch, jams, waits):
+    async def refuse(*_):
+        raise Refused("read-only")
+
+    original = ConsulKV.write
+    with fail_if(jams, "(?s)No update has succeeded.*read-only"), start() as cluster:
+        cluster.client("n1").write("x", 1)
+        with cluster.pause("n1"):
+            cluster.sleep(3)
+        if waits:
+            cluster.wait_for_recovery()
+        monkeypatch.setattr(ConsulKV, "write", refuse)
+        with pytest.raises(Refused):
+            cluster.client("n1").write("x", 2)
+        if not jams:
+            monkeypatch.setattr(ConsulKV, "write", original)
+        cluster.client("n1").read("x")
 
 
 def test_a_violation_beside_a_request_that_may_have_changed_the_key_is_unknown(start):

@@ -315,6 +315,7 @@ def test_a_key_that_the_load_writes_is_refused_and_is_no_violation(start, tmp_pa
         assert cluster.client("n1").read("r0") is not None
         with pytest.raises(ValueError, match="the key 'r0', which the workload uses too"):
             cluster.check()
+        cluster.ignore_keys("r0")
     assert read_results(tmp_path / "latest").outcome == "valid"
 
 
