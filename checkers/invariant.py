@@ -11,7 +11,7 @@ Verifies
     A result is final once no check's result has changed for `Query.within` seconds. Until then workers may
     be busy, so only a repeated or refused ID is a violation, and nothing is a pass.
     If `within` is only a default, checks in *overtime* follow. IDs that appear then are *late*, which is only
-    noted. The others are missing, unless the listing may be one page.
+    noted. The others are missing, unless the listing may be one page (`_invariant.pages`).
     `EffectsAreSeen` requires proof that the operations had an effect: a listing, or a count that grew.
     No fault may have lowered that count for good.
     If a script is the load, its effects precede the last `stop-load`, whose result says how often it ran.
@@ -42,7 +42,6 @@ from splitbrain.checkers._common.falling_counts import Reading, find_lasting_fal
 from splitbrain.checkers._common.recovery import describe_declines, find_lasting_declines
 from splitbrain.checkers._invariant.evidence import SHOWN_MAX as SHOWN_MAX
 from splitbrain.checkers._invariant.evidence import build_evidence, describe_violation
-from splitbrain.checkers._invariant.pages import find_ids_off_page
 from splitbrain.checkers._invariant.run import LATEST, Run, Submission, get_check_name
 from splitbrain.checkers._invariant.run import STOP_LOAD as STOP_LOAD
 from splitbrain.checkers._invariant.run import TRICKLE as TRICKLE
@@ -77,8 +76,11 @@ class FinalChecks:
             return Verdict(checker=self.name, valid="unknown", summary=f"An operation is malformed: {error}.")
         violations, doubts = [], [*_list_doubts(run)]
         for violation in find_violations(run, run.polls):
-            if violation.page:
-                why = f"lacks IDs, but {violation.page}: raise it in the request, or set `next`"
+            if violation.may_be_page:
+                why = (
+                    f"lacks IDs, but its {violation.poll.result.rows:,} rows look like a page limit: raise "
+                    "it in the request, or set `next`. If it has no limit, the application's work has stopped"
+                )
                 doubts.append(_build_doubt("page-limit", str(violation.poll.invoke.key), why))
             else:
                 violations.append(build_evidence(run, violation))
@@ -202,12 +204,7 @@ class EffectsAreSeen(Requirement):
             elif not listing and polls.keys() == observed.last_attempts.keys():
                 yield from _describe_unlisted_operation(name, queries)
             for check, poll in listing.items():
-                if off_page := find_ids_off_page(observed, poll):
-                    why = (
-                        f"“{check}” held, but further operations then filled its page, which hides some IDs."
-                    )
-                    yield Finding("untested", "effects", f"{why} Raise its limit, or set `next`.")
-                absent = off_page.union(observed.select_deletions(poll.query))
+                absent = observed.select_deletions(poll.query)
                 created = [one for one in served if one.effect == "ok" and one.invoke.value not in absent]
                 latest = {one.invoke.value: one.end.index for one in created[-LATEST:]}
                 if any(latest.keys() & row for row in poll.result.ids):

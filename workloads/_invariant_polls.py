@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 import msgspec
 from msgspec.structs import replace
 
 from splitbrain.checkers._invariant.run import TRICKLE, Poll, Polls, Run
-from splitbrain.checkers._invariant.violations import list_unfinished_work
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Step
 from splitbrain.harness.generator.core import fill_in_process_and_time
@@ -26,19 +25,21 @@ class CountWatch(msgspec.Struct, frozen=True):
 
     checks: Sequence[Operation]
     end_ns: int
+    listings: Sequence[Operation] = ()
+    """The checks that are made once, before the counts."""
     turn: int = 0
     next_ns: int = 0
     process: int | str | None = None
     pending: Op | None = None
 
     def op(self, context: Context) -> Step:
-        if context.time >= self.end_ns:
+        if context.time >= self.end_ns or not (self.checks or self.listings):
             return None
         for thread in range(context.concurrency if self.process is not None else 0):
             if context.processes[thread] == self.process and context.free & context.get_thread_bit(thread):
-                check = self.checks[self.turn % len(self.checks)]
+                check = self.listings[0] if self.listings else self.checks[self.turn % len(self.checks)]
                 operation = replace(check, process=self.process, time=context.time)
-                return operation, replace(self, turn=self.turn + 1, process=None)
+                return operation, replace(self, listings=self.listings[1:], turn=self.turn + 1, process=None)
         return PENDING
 
     def update(self, context: Context, event: Op) -> Generator:
@@ -53,15 +54,17 @@ class CountWatch(msgspec.Struct, frozen=True):
 
 
 class Overtime(msgspec.Struct, frozen=True):
-    """A generator of a trickle of operations and of checks, until the work is done or the time is up."""
+    """A generator of a trickle of operations and of checks, until it has its result or the time is up."""
 
-    run: Run
+    is_finished: Callable[[Polls], bool]
     polls: Polls
     """The latest results of the checks that wait for work."""
     steps: Sequence[Operation]
-    """One round: the checks, and then each operation."""
+    """One round of checks and operations."""
     first_id: int
     end_ns: int
+    pause_ns: int = _TRICKLE_PAUSE_NS
+    """The time between two rounds."""
     turn: int = 0
     next_ns: int = 0
     is_busy: bool = False
@@ -87,8 +90,8 @@ class Overtime(msgspec.Struct, frozen=True):
         if event.type == "invoke" or self.pending is None:
             return replace(self, pending=event)
         polls = self.polls.add(self.pending, event)
-        is_done = not list_unfinished_work(self.run, polls, are_final=True)
-        pause_ns = 0 if self.turn % len(self.steps) else _TRICKLE_PAUSE_NS
+        is_done = event.f == "check" and self.is_finished(polls)
+        pause_ns = 0 if self.turn % len(self.steps) else self.pause_ns
         return replace(self, polls=polls, is_done=is_done, is_busy=False, next_ns=event.time + pause_ns)
 
 
@@ -109,8 +112,6 @@ def is_earlier_work_done(history: History, due_ns: int, permitted: Sequence[Wind
         latest = last.latest[key]
         if latest.query.expect == "growth":
             is_done = _has_grown(run, earliest, latest, due_ns)
-        elif latest.result.is_at_limit:  # one page cannot show all the work, but it can show progress
-            is_done = bool(_collect_ids(latest) - _collect_ids(earliest))
         else:
             is_done = not _list_undone_ids(run, latest, due_ns, permitted)
         if not is_done:
@@ -126,7 +127,7 @@ def _has_grown(run: Run, first: Poll, last: Poll, since_ns: int) -> bool:
 
 def _list_undone_ids(run: Run, poll: Poll, due_ns: int, permitted: Sequence[Window]) -> list[int]:
     """Return the IDs from before `due_ns` that a listing lacks, and that the final checks would require."""
-    sent, listed = run.select(poll.query), _collect_ids(poll)
+    sent, listed = run.select(poll.query), poll.result.collect_ids()
     undone = []
     for key in run.list_living_ids(poll.query):
         one = sent[key]
@@ -134,7 +135,3 @@ def _list_undone_ids(run: Run, poll: Poll, due_ns: int, permitted: Sequence[Wind
         if is_due and not any(window.may_take(one.invoke, one.end) for window in permitted):
             undone.append(key)
     return undone
-
-
-def _collect_ids(poll: Poll) -> set[int]:
-    return set[int]().union(*poll.result.ids)

@@ -13,14 +13,14 @@ from __future__ import annotations
 import itertools
 import secrets
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from typing import Any, Literal
 
 import msgspec
 from msgspec.structs import replace
 
-from splitbrain.checkers._invariant.pages import describe_page, lacks_older_ids
 from splitbrain.checkers._invariant.run import ON_REPLICA, Run, get_check_name, get_replica
-from splitbrain.checkers._invariant.violations import Violation, find_violations, list_unfinished_work
+from splitbrain.checkers._invariant.violations import find_violations, list_unfinished_work
 from splitbrain.checkers.deadlines import allow_for_backoff
 from splitbrain.checkers.evidence.operations import OperationsRecover
 from splitbrain.checkers.evidence.requirement import ObservedRun, Requirement
@@ -39,8 +39,7 @@ from splitbrain.harness.generator import PENDING, Context, Generator, Operation,
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.reading.judge.windows import list_windows
 from splitbrain.harness.records.failure_kinds import KINDS_BY_SOURCE, join_key
-from splitbrain.harness.systems.described.actions import Request
-from splitbrain.harness.systems.described.invariant import Check, Invariant
+from splitbrain.harness.systems.described.invariant import Invariant
 from splitbrain.harness.systems.described.invariant_client import (
     FINAL_IDS,
     FIRST_IDS,
@@ -69,8 +68,8 @@ _ROUNDS = 6
 """How often each check is made in the time `within`."""
 _CONFIRMATION_SECONDS_MAX = 1.0
 _Phase = Literal["early", "final", "overtime"]
-_PAGE_PROBES = 4
-"""How often each operation is sent to make a listing outgrow a page, but not reach the next usual size."""
+_PAGE_PROBES = 20
+"""How often a round of the probe for a page limit sends each operation. A worker may wait for a batch."""
 _ROW_MAX = 200
 _ATTEMPTS = 3
 """How often a count may be tried first, and how often each operation is then sent."""
@@ -150,13 +149,19 @@ class InvariantWorkload(Workload):
         )
 
     def build_observations(self, test: Test) -> Source:
-        """Return reads of the counts during the faults. Later operations would cover up a loss."""
+        """Return reads of the counts during the faults. Later operations would cover up a loss.
+
+        With several services, one read of each listing shows whether its work lags, as a worker's does.
+        """
         invariant = _get_invariant(test)
-        counts = [name for name, one in invariant.checks.items() if one.expect == "growth"]
-        if not counts or test.nemesis.generator is None:
+        checks = [_build_check(invariant, name, [*invariant.checks], "early") for name in invariant.checks]
+        counts = [one for one in checks if one.value["expect"] == "growth"]
+        listings = [one for one in checks if one.value["expect"] in ("exactly once", "at least once")]
+        if len(test.options.roles.services) < 2:
+            listings = []
+        if not (counts or listings) or test.nemesis.generator is None:
             return None
-        checks = [_build_check(invariant, name, [*invariant.checks], "early") for name in counts]
-        return CountWatch(checks, gen.nanoseconds(test.time_limit))
+        return CountWatch(counts, gen.nanoseconds(test.time_limit), listings)
 
     def list_progress_checks(self, test: Test) -> Sequence[Operation]:
         """Return the checks that show whether work gets done."""
@@ -179,7 +184,7 @@ class InvariantWorkload(Workload):
         wait: Source
         if list_unfinished_work(run, run.polls):
             end_ns = int(history.time[-1]) + gen.nanoseconds(seconds)
-            wait = Overtime(run, run.polls, checks, 0, end_ns)
+            wait = Overtime(partial(_is_work_done, run), run.polls, checks, 0, end_ns)
         elif _has_stalled_count(run):
             wait = gen.sleep(seconds)
         else:
@@ -188,26 +193,28 @@ class InvariantWorkload(Workload):
         return gen.then(wait, _CheckGenerator(invariant, checks, test.final_thread_count, limit_ns, ()))
 
     def build_overtime(self, test: Test, read_history: Callable[[], History]) -> Source:
-        """Return a longer wait, if only a default bound would blame the application for something new."""
+        """Return a longer wait, if only a default bound would blame the application for something new.
+
+        Its operations also show whether a listing is a page. Without the wait, a probe does.
+        """
         invariant, run = _get_invariant(test), Run(history := read_history())
         unfinished = list_unfinished_work(run, run.polls)
         if invariant.is_within_given:
-            may_grow = unfinished and all(_may_outgrow_page(run, work) for work in unfinished)
-            return _build_page_probe(test) if may_grow else None
+            return _build_page_probe(test, run)
         keys = {join_key(KINDS_BY_SOURCE[f"invariant:{work.kind}"], work.poll.name) for work in unfinished}
         if test.list_open_keys is not None:
             keys -= test.list_open_keys(history)
         if keys <= test.known_symptoms:
-            return None
+            return _build_page_probe(test, run)
         names, checks = {work.poll.name for work in unfinished}, _build_round(test, "overtime")
         polls = Polls({key: poll for key, poll in run.polls.latest.items() if poll.name in names})
         steps = [check for check in checks if check.key in polls.latest]
         steps += [Operation(TRICKLE, key=name) for name in invariant.operations]
-        first_id = secrets.choice(TRICKLE_IDS[: len(TRICKLE_IDS) // 2 : GROUP_SIZE])
         limit_ns = gen.nanoseconds(_compute_settling_seconds(invariant))
         seconds = allow_for_backoff(history, OVERTIME_SECONDS)
+        end_ns = int(history.time[-1]) + gen.nanoseconds(seconds)
         return gen.then(
-            Overtime(run, polls, steps, first_id, int(history.time[-1]) + gen.nanoseconds(seconds)),
+            Overtime(partial(_is_work_done, run), polls, steps, _choose_trickle_id(), end_ns),
             _CheckGenerator(invariant, checks, test.final_thread_count, limit_ns, ()),
         )
 
@@ -244,22 +251,35 @@ def _has_stalled_count(run: Run) -> bool:
     return any(one is not None and one == run.polls.latest[key].result.count for key, one in counts.items())
 
 
-def _may_outgrow_page(run: Run, work: Violation) -> bool:
-    """Return whether more operations can tell a loss from a page limit."""
-    # They might push the newest ones out of a stuck batch of a round size, and so hide that bug.
-    may_be_batch = describe_page(run, work.poll) and not lacks_older_ids(run, work.poll)
-    return bool(work.page) and not (may_be_batch or work.poll.result.is_at_limit)
+def _is_work_done(run: Run, polls: Polls) -> bool:
+    return not list_unfinished_work(run, polls, are_final=True)
 
 
-def _build_page_probe(test: Test) -> Source:
-    """Return more operations and checks. A page cannot grow."""
+def _build_page_probe(test: Test, run: Run) -> Source:
+    """Return more operations and checks, until each listing that lacks IDs has grown. A page cannot grow."""
+    short = {
+        key: poll
+        for key, poll in run.polls.latest.items()
+        if run.polls.is_final(key) and poll.result.ids and run.list_unlisted_ids(poll)
+    }
+    if not short:
+        return None
+
+    def has_grown(polls: Polls) -> bool:
+        return all(polls.latest[key].result.rows > poll.result.rows for key, poll in short.items())
+
     invariant = _get_invariant(test)
-    first_id = secrets.choice(TRICKLE_IDS[: len(TRICKLE_IDS) // 2 : GROUP_SIZE])
-    names = [*invariant.operations] * _PAGE_PROBES
-    trickle = [Operation(TRICKLE, new_id, name) for new_id, name in enumerate(names, first_id)]
-    limit_ns = gen.nanoseconds(_compute_settling_seconds(invariant))
-    checks = _CheckGenerator(invariant, _build_round(test), test.final_thread_count, limit_ns, ())
-    return gen.then(gen.concat(*trickle), checks)
+    listed = {name for poll in short.values() for name in poll.query.operations}
+    steps = [Operation(TRICKLE, key=name) for name in invariant.operations if name in listed] * _PAGE_PROBES
+    steps += [check for check in _build_round(test) if check.key in short]
+    within_ns = gen.nanoseconds(invariant.within_seconds)
+    pause_ns = within_ns // _ROUNDS
+    end_ns = int(run.history.time[-1]) + within_ns + pause_ns
+    return Overtime(has_grown, Polls(short), steps, _choose_trickle_id(), end_ns, pause_ns)
+
+
+def _choose_trickle_id() -> int:
+    return secrets.choice(TRICKLE_IDS[: len(TRICKLE_IDS) // 2 : GROUP_SIZE])
 
 
 def _choose_first_id(test: Test) -> int:
@@ -389,14 +409,6 @@ def _is_about_trickle(row: str) -> bool:
     return bool(ids := find_ids(row)) and all(one in TRICKLE_IDS for one in ids)
 
 
-def _build_listing(check: Check, ids: list[list[int]], size: int) -> Result:
-    for count in (size, len(ids)):  # a header does not count toward a limit
-        if check.may_limit_to(count):
-            return Result(ids, size=count, is_at_limit=True)
-    is_request = any(isinstance(action, Request) for action in check.actions[-1:])
-    return Result(ids, size=size if is_request else 0)
-
-
 class _Client:
     def __init__(
         self, invariant: Invariant, client: InvariantClient, watcher: OperationFollowingCluster | None = None
@@ -435,7 +447,7 @@ class _Client:
                     rows = [row for row in rows if not _is_about_trickle(row)]
                 ids = sorted(map(find_ids, rows))
                 if check.operations:
-                    return msgspec.to_builtins(_build_listing(check, [*filter(None, ids)], size))
+                    return msgspec.to_builtins(Result([*filter(None, ids)], size=size))
                 examples = map(self._invariant.credentials.hide, sorted(rows)[:SHOWN_MAX])
                 return msgspec.to_builtins(Result(ids, [row[:_ROW_MAX] for row in examples]))
         raise ValueError(f"no such operation of an application: {operation.f}")

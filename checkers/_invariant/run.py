@@ -13,7 +13,7 @@ from splitbrain.harness.history import History, Op
 
 STOP_LOAD = "stop-load"
 TRICKLE = "trickle"
-"""The function of an operation in overtime. No check is about it."""
+"""The function of an operation in overtime, or in the probe for a page limit. No check is about it."""
 ON_REPLICA = "@"
 """Separates a check's name from a replica's in the key of a `check`. No check has it in its name."""
 LATEST = 5
@@ -73,13 +73,18 @@ class Result(msgspec.Struct, frozen=True, omit_defaults=True):
     examples: list[str] = []
     """The first rows of a check that must return nothing."""
     size: int = 0
-    """The number of rows, if a request listed them, or if `is_at_limit`."""
+    """The number of a listing's rows, including those that `ids` leaves out."""
     count: int | float | None = None
     """The number that a check with `grows` returned."""
     overdue: list[int] = []
     """The acknowledged IDs of the set-up that were not listed within the bound, before any fault."""
-    is_at_limit: bool = False
-    """Whether the check itself names the number of its rows, as `LIMIT 51` does."""
+
+    @property
+    def rows(self) -> int:
+        return max(self.size, len(self.ids))
+
+    def collect_ids(self) -> set[int]:
+        return set[int]().union(*self.ids)
 
     def is_same(self, other: Result) -> bool:
         """Return whether no progress shows. Rows without IDs, such as a backlog's length, have only text."""
@@ -174,8 +179,9 @@ class Run:
         self.load: _Load | None = None
         self.timely: Polls | None = None
         """The results from before the overtime, if there was one."""
-        self.before_trickle: Polls | None = None
-        """The results from before the first operation of the overtime, or of a test for a page limit."""
+        self.trickle: list[Submission] = []
+        self.results: dict[str, list[Poll]] = {}
+        """Every result of each check, from all replicas and phases."""
         self.overdue: dict[str, Poll] = {}
         self.readings: dict[str, list[Reading]] = {}
         self._acknowledged = 0
@@ -193,8 +199,9 @@ class Run:
             elif invoke.f == "check":
                 self._add_check(invoke, completion)
             elif invoke.f == TRICKLE:
-                self.before_trickle = self.before_trickle or self.polls
-                self.polls = self.polls.add(invoke, completion or invoke)
+                self.trickle.append(Submission(invoke, completion or invoke))
+                if not self._is_probing():
+                    self.polls = self.polls.add(invoke, completion or invoke)
         self._creations: dict[int, Submission] = {}
         self.deletions: dict[int, Submission] = {}
         """The deletions that were not refused, by ID."""
@@ -204,21 +211,26 @@ class Run:
             elif sent.effect != "fail":
                 self.deletions[sent.invoke.value] = sent
 
+    def _is_probing(self) -> bool:
+        """Return whether a probe has begun. It may flush a stuck batch, so the results before it count."""
+        return bool(self.trickle) and self.timely is None
+
     def _add_check(self, invoke: Op, completion: Op | None) -> None:
         name, query = str(invoke.key), msgspec.convert(invoke.value, Query)
         self.deleting = query.deleting
-        is_compared = query.phase == "early" or query.expect == "growth"
-        if is_compared and completion is not None and completion.type == "ok":
+        if completion is not None and completion.type == "ok":
             result = msgspec.convert(completion.value, Result)
+            poll = Poll(invoke, completion, query, result)
+            self.results.setdefault(poll.name, []).append(poll)
             if result.overdue:
-                self.overdue[name] = Poll(invoke, completion, query, result)
-            if result.count is not None and query.phase != "overtime":
+                self.overdue[name] = poll
+            if result.count is not None and query.phase != "overtime" and not self._is_probing():
                 node = get_replica(name) or invoke.node
                 reading = Reading(completion.time, node, result.count, self._acknowledged)
                 self.readings.setdefault(get_check_name(name), []).append(reading)
         if query.phase == "overtime" and self.timely is None:
             self.timely = self.polls
-        if query.phase != "early":
+        if query.phase != "early" and not self._is_probing():
             self.last_attempts = dict.fromkeys(query.checks) | self.last_attempts | {name: completion}
             self.polls = self.polls.add(invoke, completion or invoke)
 
@@ -243,6 +255,13 @@ class Run:
         """Return the acknowledged IDs of a listing that no operation can have deleted, the oldest first."""
         deleted = self.select_deletions(query)
         return [key for key, sent in self.select(query).items() if sent.effect == "ok" and key not in deleted]
+
+    def list_unlisted_ids(self, poll: Poll) -> list[int]:
+        """Return the living IDs that a result lacks. A check that is no listing lacks none."""
+        if poll.query.expect in ("nothing", "growth"):
+            return []
+        listed = poll.result.collect_ids()
+        return [key for key in self.list_living_ids(poll.query) if key not in listed]
 
     def list_faults_between(self, earlier: Submission, later: Submission) -> Sequence[Fault]:
         """Return the faults that were active at about any time from one request to another.

@@ -1,4 +1,4 @@
-"""Tells work that has stopped at a fault from single lost IDs, and from a listing that has a limit."""
+"""Tells work that has stopped at a fault from single lost IDs."""
 
 from __future__ import annotations
 
@@ -11,7 +11,6 @@ STALL = "stall"
 """The key in `Evidence.details` for a `Stall`, as an object."""
 
 _REQUESTS_MIN = 3
-_ROUND_SIZE = 10
 
 
 class Stall(NamedTuple):
@@ -41,10 +40,6 @@ def find_stall(run: Run, violation: Violation) -> Stall | None:
         return None
     # Requests that all precede the fault were lost with it, and say nothing about later work.
     faults = [one for one in run.list_faults_between(last, later[-1]) if one.begin_ns < later[-1].invoke.time]
-    # A worker may have been behind when a later fault stopped it, but a round number suggests a limit.
-    if len(violation.poll.result.ids) % _ROUND_SIZE == 0:
-        near = run.list_faults_between(last, later[0])
-        faults = [fault for fault in faults if fault in near]
     if not faults:
         return None
     stopped_ns = max(later[0].end.time, faults[0].begin_ns)

@@ -13,7 +13,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Literal, NamedTuple
 
-from splitbrain.checkers._invariant.pages import describe_page, find_ids_off_page
+from splitbrain.checkers._invariant.pages import list_ids_off_page
 from splitbrain.checkers._invariant.run import Poll, Polls, Run
 
 Kind = Literal["missing", "deleted", "repeated", "refused", "not-empty", "replicas-differ"]
@@ -30,8 +30,8 @@ class Violation(NamedTuple):
     """The results of all replicas, if they differ."""
     early: Poll | None = None
     """The check that missed these IDs before any fault."""
-    page: str = ""
-    """Why the missing IDs may only lie beyond a page limit."""
+    may_be_page: bool = False
+    """Whether the missing IDs may only lie beyond a page limit."""
 
 
 def find_violations(run: Run, polls: Polls, *, are_final: bool = False) -> Iterator[Violation]:
@@ -39,7 +39,7 @@ def find_violations(run: Run, polls: Polls, *, are_final: bool = False) -> Itera
     for results in polls.group_by_check().values():
         final = [poll for poll in results if are_final or polls.is_final(str(poll.invoke.key))]
         disputed: set[int] = set()
-        whole = [poll for poll in final if not (describe_page(run, poll) or find_ids_off_page(run, poll))]
+        whole = [poll for poll in final if not list_ids_off_page(run, poll)]
         if difference := _compare_replicas(run, whole):
             yield difference
             disputed = {*difference.ids}
@@ -48,7 +48,7 @@ def find_violations(run: Run, polls: Polls, *, are_final: bool = False) -> Itera
             for violation in _check_result(run, poll, is_final=poll in final):
                 ids = [key for key in violation.ids if key not in disputed]
                 if ids or (violation.kind == "not-empty" and not difference):
-                    sort = violation.kind, bool(violation.early), bool(violation.page)
+                    sort = violation.kind, bool(violation.early), violation.may_be_page
                     found.setdefault(sort, violation._replace(ids=ids))
         yield from found.values()
 
@@ -88,16 +88,16 @@ def _check_result(run: Run, poll: Poll, *, is_final: bool) -> Iterator[Violation
         return
     deletions = run.select_deletions(query)
     living = run.list_living_ids(query)
-    if is_final and (page := describe_page(run, poll)):  # it may hide repetitions too
-        yield Violation("missing", poll, [key for key in living if key not in listed], page=page)
+    if is_final and (off_page := list_ids_off_page(run, poll)):  # a page may hide repetitions too
+        yield Violation("missing", poll, off_page, may_be_page=True)
     elif is_final and query.expect in ("exactly once", "at least once"):
         # These were missing before any fault, so they count even if a later one may lose their operations.
-        early, explained = run.overdue.get(poll.name), listed | find_ids_off_page(run, poll)
-        overdue = (sent.keys() & early.result.overdue) - explained - deletions.keys() if early else set()
-        explained |= overdue
+        early = run.overdue.get(poll.name)
+        overdue = (sent.keys() & early.result.overdue) - listed - deletions.keys() if early else set()
+        explained = listed | overdue
         yield Violation("missing", poll, [key for key in sent if key in overdue], early=early)
         missing = [key for key in living if key not in explained]
-        yield Violation("missing", poll, missing, page=describe_page(run, poll, missing))
+        yield Violation("missing", poll, missing)
     if is_final:
         deleted = (key for key, deletion in deletions.items() if run.is_certain_deletion(deletion))
         yield Violation("deleted", poll, [key for key in deleted if key in listed])

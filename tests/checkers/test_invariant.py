@@ -29,6 +29,9 @@ def poll(expect, rows, name="a", checks="a", **more):
     return "check", name, query | {"checks": [*checks]}, outcome, {"ids": rows, **more}
 
 
+FURTHER = "trickle", "order", 99, "ok", 99
+
+
 def judge(*operations):
     verdict = FinalChecks().check(build_history(*operations))
     return " ".join([verdict.valid, *(one.kind for one in verdict.evidence)])
@@ -111,7 +114,6 @@ def test_a_declined_operation_is_not_acknowledged(result, if_listed):
     ("expect", "listed", "expected"),
     [
         ("exactly once", range(20), "unknown page-limit"),
-        ("at most once", range(10, 30), "unknown page-limit"),
         ("exactly once", range(21), "unknown page-limit"),
         ("exactly once", range(7, 30), "unknown page-limit"),
         ("exactly once", [*range(20), 22], "invalid missing"),
@@ -138,7 +140,7 @@ def test_the_overtime_shows_whether_a_listing_is_a_page(timely, last, size, expe
     late = poll("exactly once", [[one] for one in last], size=size)
     late[2]["phase"] = "overtime"
     result = poll("exactly once", [[one] for one in timely], size=7)
-    assert judge(*map(submit, range(30)), result, result, late, late) == expected
+    assert judge(*map(submit, range(30)), result, result, FURTHER, late, late) == expected
 
 
 @pytest.mark.parametrize(
@@ -147,8 +149,24 @@ def test_the_overtime_shows_whether_a_listing_is_a_page(timely, last, size, expe
 def test_a_listing_that_grows_by_a_further_operation_is_no_page(first, size, expected):
     before = poll("exactly once", [[one] for one in range(23, 30)], size=7)
     after = poll("exactly once", [[one] for one in range(first, 30)], size=size)
-    further = "trickle", "order", 99, "ok", 99
-    assert judge(*map(submit, range(30)), before, before, further, after, after) == expected
+    assert judge(*map(submit, range(30)), before, before, FURTHER, after, after) == expected
+
+
+def list_rows(expect, ids):
+    return poll(expect, [[one] for one in ids], size=len(ids))
+
+
+@pytest.mark.parametrize("expect", ["exactly once", "at most once"])
+@pytest.mark.parametrize("page", [range(40), range(37), range(0, 60, 3)], ids=["40", "37", "unordered"])
+def test_a_listing_that_cannot_grow_is_a_page_at_any_size(expect, page):
+    result = list_rows(expect, page)
+    assert judge(*map(submit, range(60)), result, result, FURTHER, result) == "unknown page-limit"
+
+
+@pytest.mark.parametrize("after", [[*range(40), 99], [*range(60), 99]], ids=["lost", "flushed by the probe"])
+def test_a_batch_that_was_missing_before_the_probe_is_a_violation(after):
+    before, grown = list_rows("exactly once", range(40)), list_rows("exactly once", after)
+    assert judge(*map(submit, range(60)), before, before, FURTHER, grown) == "invalid missing"
 
 
 def test_a_shrinking_backlog_without_ids_is_progress():

@@ -156,11 +156,9 @@ def test_a_pass_needs_a_deletion_and_a_listing_that_could_show_it(steps, listed,
 
 def test_a_listing_that_may_be_cut_off_is_told_from_a_loss():
     orders = [*map(order, range(70))]
-    limited = {"ids": [[key] for key in range(51)], "size": 51, "is_at_limit": True}
-    assert judge(*orders, *polls(limited)) == "unknown page-limit"
     for steps, is_suspect in ((orders, True), ([*orders[:51], KILL[0], *orders[51:], KILL[1]], False)):
         verdict = FinalChecks().check(build_history([*steps, *polls(range(51))]))
-        assert ("just the first 51 rows" in verdict.summary) == is_suspect
+        assert ("51 rows look like a page limit" in verdict.summary) == is_suspect
         assert verdict.valid == ("unknown" if is_suspect else "invalid")
 
 

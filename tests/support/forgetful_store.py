@@ -33,7 +33,7 @@ def write_entry(directory, needs, *, keys=(KEY,), status="open", system="../../a
 
 
 def forget(*_):
-    """Lose every other ID. A list of only the newest ones would look like a page's limit."""
+    """Lose every other ID."""
     Path("ids").write_text(" ".join(Path("ids").read_text().split()[::2]))
 
 

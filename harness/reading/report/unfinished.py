@@ -64,7 +64,7 @@ def _describe_service(history: History, spans: Sequence[FaultSpan]) -> Iterator[
 
 def _describe_work(run: Run, spans: Sequence[FaultSpan]) -> Iterator[str]:
     for violation in list_unfinished_work(run, run.polls, are_final=True):
-        if violation.page:
+        if violation.may_be_page:
             continue
         checked = violation.poll.invoke.time / 1e9
         when = f"at {checked:.1f} s"

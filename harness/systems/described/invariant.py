@@ -6,9 +6,8 @@ waits for that time without operations. A backlog from the faults passes if it i
 checks. A clock that a heal has set back extends the deadline like any skew, because a job that one node
 schedules is due later on another.
 
-A listing that lacks IDs and has a usual page size makes the run `unknown`. That does not apply if the missing
-IDs begin or end exactly at a restart, or if the page fills up only after every check has held. If the file
-sets `within`, a few more operations test whether a listing with gaps can outgrow that size.
+If a listing lacks IDs, more operations test whether it can grow. One that cannot may be a page, and makes the
+run `unknown`.
 
 For JSON lines, `value = "*.id?"` lets an empty response have no rows.
 """
@@ -25,7 +24,7 @@ import msgspec
 from splitbrain.harness.records.options import Options
 from splitbrain.harness.systems.declared import describe_origin
 from splitbrain.harness.systems.described.action_reader import OK_STATUSES, ActionKeys, Role, read_actions
-from splitbrain.harness.systems.described.actions import Action, Call, Command, Request, has_placeholder
+from splitbrain.harness.systems.described.actions import Action, Command, Request, has_placeholder
 from splitbrain.harness.systems.described.credentials import Credentials
 from splitbrain.harness.systems.described.reading import Names, Reader
 
@@ -41,8 +40,6 @@ _OPERATION = Role(
     values=("id",), rare_values=("group",), keys=("conflict",), has_result=False, ok=(*OK_STATUSES, 202)
 )
 _NAME = re.compile(r"\w[\w -]{0,59}")
-_LIMIT = re.compile(r"(?:(?<![\w.])|(?<=-[a-z])|(?<=%20))[0-9]{1,7}(?![\w.])")
-_LIMIT_MIN = 5
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,13 +68,6 @@ class Check:
             replace(action, service=replica) if action.service == service else action
             for action in self.actions
         ]
-
-    def may_limit_to(self, rows: int) -> bool:
-        """Return whether the check names this number of rows, as `LIMIT 51` and `LRANGE jobs 0 50` do."""
-        if rows < _LIMIT_MIN or not self.actions or (action := self.actions[-1]).next:
-            return False
-        texts = action.arguments.values() if isinstance(action, Call) else action.list_templates()
-        return any(rows - int(number) in (0, 1) for number in _LIMIT.findall(" ".join(map(str, texts))))
 
     def describe(self) -> str:
         """Return what the check requires, as the rest of a sentence that begins with its name."""

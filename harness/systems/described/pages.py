@@ -11,7 +11,6 @@ from urllib.parse import quote, urljoin, urlsplit
 _LINK = re.compile(r"<([^>]*)>([^<]*)")
 _IS_NEXT = re.compile(r';\s*rel\s*=\s*(?:next(?![\w-])|"(?:[^"]* )?next[ "])', re.IGNORECASE)
 _MORE_FIELD = re.compile(r"(?:has_?)?more|has_?next(?:_?page)?|(?:is_?)?truncated", re.IGNORECASE)
-_PAGE_SIZE_MIN = 10
 
 
 def find_next_link(header: str) -> str | None:
@@ -83,11 +82,11 @@ class ListingSizes:
     def find_key_beyond_limit(self, prefix: str, listed: Collection[Any], acknowledged: int) -> str | None:
         """Return a written key that the listing lacks, if the listing's size could be a page limit.
 
-        A limit is a round number that no listing has exceeded. Only the first `acknowledged` keys count.
+        A limit is a size that no listing has exceeded. Only the first `acknowledged` keys count.
         """
         size = len(listed)
         self._longest[prefix] = max(size, self._longest.get(prefix, 0))
-        if size < max(_PAGE_SIZE_MIN, self._longest[prefix]) or (size % 5 and size.bit_count() > 1):
+        if not size or size < self._longest[prefix]:
             return None
         present = set(map(repr, listed))
         written = list(self.written.items())[:acknowledged]

@@ -107,7 +107,7 @@ def test_errors_are_excused_only_if_they_are_as_frequent_without_faults(
         ("compaction", 1, "valid"),
         ("slot", 3, "no liveness"),
         ("ramp", 3, "valid"),
-        ("drops", 1, "unknown"),  # its listing ends far from the fault, as a page does
+        ("drops", 1, "unknown"),  # its listing stops growing long after the fault, as a page does
         ("slow-worker", 1, "valid"),
     ],
 )
@@ -129,19 +129,18 @@ def test_the_watch_takes_the_place_of_the_wait_and_ends_before_the_deciding_read
 @pytest.mark.parametrize(
     ("mode", "query", "outcome"),
     [
-        ("page", "", "valid"),
-        ("page+newest", "", "valid"),
-        ("page+hashed", "?limit=250", "valid"),
-        ("page+expires", "", "invalid"),
-        ("page+newest+expires", "", "invalid"),
+        ("page", "", "unknown"),
+        ("page+newest", "", "unknown"),
+        ("page+hashed", "?limit=250", "unknown"),
+        ("expires", "", "invalid"),
         ("page+stuck", "", "invalid"),
     ],
 )
-def test_a_page_that_the_watch_fills_raises_no_doubt_and_excuses_no_loss(shop, mode, query, outcome):
+def test_a_page_that_the_watch_fills_is_no_pass_and_no_loss(shop, mode, query, outcome):
     actions = ORDERS.replace("/list/", f"/list/{query}")
     run = shop.test(mode, "kill:db[start=3 duration=1 times=1]", "--time-limit=10", actions=actions)
     assert run["outcome"] == outcome == shop.check(run), run["summary"]
-    assert outcome != "valid" or "filled its page" in str(run["untested"])
+    assert (outcome == "unknown") == ("250 rows look like a page limit" in run["summary"])
 
 
 def test_no_operation_follows_checks_that_never_hold(shop):

@@ -194,10 +194,7 @@ def test_a_run_without_an_old_write_has_not_tested_durability(loses, listed, is_
         (26, 6, {}, "invalid missing"),
         (26, 6, {"faults": fault("crash-point")}, "invalid missing"),
         (31, 6, {}, "invalid missing"),
-        (25, 5, {}, "unknown page-limit"),
-        (27, 7, {}, "unknown page-limit"),
-        (26, 6, {"is_at_limit": True}, "unknown page-limit"),
-        (26, 6, {"faults": fault("pause")}, "unknown page-limit"),
+        (27, 9, {}, "unknown page-limit"),
     ],
 )
 def test_a_listing_that_begins_at_a_restart_is_no_page(count, first, more, expected):

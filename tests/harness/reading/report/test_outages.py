@@ -93,6 +93,31 @@ def test_no_limit_is_suspected_where_a_slow_restart_ended(application, served, i
     assert FinalChecks().check(application.history).valid == ("unknown" if is_limit else "invalid")
 
 
+@pytest.mark.parametrize(
+    ("done_until", "has_lagged", "valid"),
+    [
+        (2, False, "invalid"),
+        (1.7, False, "invalid"),
+        (1.3, True, "invalid"),
+        (1.3, False, "unknown"),
+        (0.7, True, "unknown"),
+        (8.3, True, "unknown"),
+    ],
+)
+def test_a_listing_that_cannot_grow_blames_only_work_that_ended_with_a_fault(
+    application, done_until, has_lagged, valid
+):
+    application.send()
+    rows = [[number] for number, at in application.acknowledged.items() if at < done_until]
+    result = {"ids": rows, "size": len(rows)}
+    if has_lagged:
+        application.call(0.5, "api", "check", QUERY | {"phase": "early"}, {"ids": []}, key="sent")
+    application.call(35, "api", "trickle", 9999, 9999, key="mail")
+    for at in (31, 34, 37):
+        application.call(at, "api", "check", QUERY, result, key="sent")
+    assert FinalChecks().check(application.history).valid == valid
+
+
 def test_the_reason_names_the_failure_before_what_is_permitted(application):
     application.send()
     application.check(lambda at: not 9 < at < 10)

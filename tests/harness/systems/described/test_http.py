@@ -335,15 +335,15 @@ def test_a_page_limit_is_named_but_a_lost_element_is_not_excused(load, servers, 
     def respond(node, method, path, body):
         if method == "PUT":
             stored[path] = int(body)
-        return 200, json.dumps([one for key, one in stored.items() if key.startswith(path)][:10])
+        return 200, json.dumps([one for key, one in stored.items() if key.startswith(path)][:7])
 
     servers.respond = respond
-    for number in range(11):
+    for number in range(8):
         call(system, servers, "write", f"set/{number}", number)
-    with pytest.raises(SetupError, match="listings stop at 10 items"):
+    with pytest.raises(SetupError, match="listings stop at 7 items"):
         call(system, servers, "scan", "set/")
-    del stored["/set_10"]
-    assert len(call(system, servers, "scan", "set/")) == 10
+    del stored["/set_7"]
+    assert len(call(system, servers, "scan", "set/")) == 7
 
 
 def test_a_listing_that_says_it_has_more_needs_next(load, servers):

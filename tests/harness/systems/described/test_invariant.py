@@ -264,19 +264,6 @@ def test_no_running_peer_answers_for_a_replica(tmp_path):
     assert asyncio.run(call(description, [], "run_check", "c", "db-1")) == ["db-1"]
 
 
-@pytest.mark.parametrize(
-    ("check", "limits"),
-    [
-        ('command = "redis-cli -h 127.0.0.1 lrange done 0 50"', [50, 51]),
-        (in_shell("python3 list20.py | tail -n70"), [70, 71]),
-        ('call = "list", arguments = { limit = 33 }', [33, 34]),
-        ('request = "GET /?limit=51", next = "n"', []),
-    ],
-)
-def test_a_check_may_name_its_own_limit(tmp_path, check, limits):
-    assert [*filter(describe(tmp_path, check).invariant.checks["c"].may_limit_to, range(200))] == limits
-
-
 SIGNED = (
     '{ request = "POST /{id}?key={env:KEY}", fail = 429, '
     'headers = { Authorization = "Basic bWU6aHVudGVyMg==", Cookie = "a=hunter3; b=1" } }'
