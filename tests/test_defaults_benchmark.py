@@ -9,6 +9,7 @@ import pytest
 from benchmarks.judgement import default_files, defaults, score
 from benchmarks.judgement.defaults import DefaultCase, find_default_case
 from benchmarks.judgement.runs import Result, Settings, run_cases
+from benchmarks.judgement.scripted import find_scripted_case
 
 NAMES = (
     "split-brain.three.partition-leader.register.5s.0s.data.10s.nothing.named.nothing",
@@ -20,7 +21,7 @@ NAMES = (
     "forgets.single.kill.set.0s.30s.data.none.nothing.unnamed.nothing",
     "never-syncs.database.power.counter.5s.0s.data.none.nothing.unnamed.nothing",
 )
-"""Together they have every bug, layout and declaration."""
+"""Together they have every layout and declaration, and every bug that a well-timed fault makes red."""
 
 NEVER = "wedges.three.{}.set.0s.0s.data.never.nothing.named.{}.twin"
 OFF_THE_DISK = "never-syncs.single.power.set.0s.0s.elsewhere.none.nothing.unnamed.nothing"
@@ -106,6 +107,13 @@ def test_a_well_timed_fault_shows_each_bug_and_nothing_in_its_twin(monkeypatch, 
         right = score.PASSES if result.case.is_twin else score.REJECTIONS
         assert result.outcome in right, f"{result.case.name}: {result.summary}"
         assert result.has_acted != result.case.is_twin, result.case.name
+
+
+@pytest.mark.usefixtures("real_processes")
+def test_a_scripted_case_passes_only_on_its_twin(tmp_path):
+    case = find_scripted_case("script.read-only.command.set-get.fixture.ls.own.kill")
+    broken, twin = run_cases([case, case.twin], Settings(sys.executable, tmp_path))
+    assert (broken.outcome, twin.outcome) == ("unknown", "valid"), (broken.summary, twin.summary)
 
 
 @pytest.mark.nightly

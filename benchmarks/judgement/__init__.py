@@ -10,7 +10,8 @@
 
 It prints each wrong result at once, and exits with 1 if a target is missed. `--seed` draws another sample.
 Without `--outages` or `--defaults`, a fifth of a sample are pairs of an open failure and a second bug
-(pairs.py). A virtual run costs about a second of processor time, and writes a report only if it is kept.
+(pairs.py). With `--defaults`, a fifth are scripted tests (scripted.py). A virtual run costs about a second of
+processor time, and writes a report only if it is kept.
 
 Rules
 -----
@@ -32,5 +33,5 @@ Only `--outages` and `--defaults` have replicas. The benchmark does not cover Py
 images, clock faults or saturated processors.
 
 Two kinds of bug can pass with some seeds. One loses a register's writes that no read observes. The other
-fails a fifth of its requests, of which too few fail in a short run. All runs are in virtual time.
+fails a fifth of its requests, of which too few fail in a short run.
 """

@@ -6,7 +6,7 @@ import argparse
 import os
 import sys
 import tempfile
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from contextlib import nullcontext
 from itertools import islice
 from pathlib import Path
@@ -17,6 +17,10 @@ from benchmarks.judgement.cases import Case, draw_sample, find_case, list_cases
 from benchmarks.judgement.defaults import DefaultCase, draw_default_cases, find_default_case
 from benchmarks.judgement.outages import draw_outages, find_outage
 from benchmarks.judgement.runs import AnyCase, Result, Settings, run_cases
+from benchmarks.judgement.scripted import ScriptedCase, draw_scripted_cases, find_scripted_case
+
+_SCRIPT_INTERVAL = 5
+"""Every so many cases of default settings, one is a scripted test."""
 
 
 def _parse_arguments() -> tuple[argparse.Namespace, list[AnyCase]]:
@@ -58,7 +62,7 @@ def _parse_arguments() -> tuple[argparse.Namespace, list[AnyCase]]:
         parser.error(f"--python: {arguments.python} is not the path of a program")
     try:
         named = [
-            find_outage(name) or find_default_case(name) or find_case(name)
+            find_outage(name) or find_default_case(name) or find_scripted_case(name) or find_case(name)
             for name in dict.fromkeys(arguments.names)
         ]
     except LookupError as error:
@@ -81,15 +85,23 @@ def _draw(arguments: argparse.Namespace) -> list[AnyCase]:
     if arguments.outages:
         ordered = filter(is_wanted, draw_outages(arguments.seed))
     elif arguments.defaults:
-        ordered = filter(is_wanted, draw_default_cases(arguments.seed))
+        ordered = filter(is_wanted, _draw_defaults(arguments.seed))
     else:
         ordered = draw_sample([case for case in list_cases() if is_wanted(case)], arguments.seed)
     end = arguments.skip + arguments.sample - arguments.pairs if arguments.sample else None
     return [*islice(ordered, arguments.skip, end)]
 
 
+def _draw_defaults(seed: int) -> Iterator[AnyCase]:
+    scripts = iter(draw_scripted_cases(seed))
+    for number, case in enumerate(draw_default_cases(seed), 1):
+        yield case
+        if number % (_SCRIPT_INTERVAL - 1) == 0:
+            yield from islice(scripts, 1)
+
+
 def _describe(result: Result) -> str:
-    if isinstance(result.case, DefaultCase):
+    if isinstance(result.case, DefaultCase | ScriptedCase):
         witness = f"server: {'its bug has acted' if result.has_acted else 'no bug has acted'}"
     else:
         witness = f"oracle: {result.symptom or 'no symptom'}"

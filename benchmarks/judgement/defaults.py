@@ -72,12 +72,16 @@ _LOSSY_CLUSTER = _CLUSTER._replace(
     workload="set counter",  # a register's next write may hide the loss
 )
 _WEDGED_CLUSTER = _CLUSTER._replace(bug="wedges", layout="three", faults="pause+kill partition+kill")
+_WITHOUT_LEADER = _CLUSTER._replace(faults="partition", leader="unnamed", declares="nothing")
+"""A file like the README's, whose faults do not aim at the leader."""
 
 FAMILIES = (
     _CLUSTER,
     _CLUSTER._replace(takeover=f"{_BOUNDED} 300s", declares="nothing"),
     _LOSSY_CLUSTER,
     _LOSSY_CLUSTER._replace(takeover=f"{_BOUNDED} 300s", declares="nothing"),
+    _WITHOUT_LEADER._replace(followers="nothing reads"),
+    _WITHOUT_LEADER._replace(bug="never-promotes", faults="kill partition pause", followers="nothing reads"),
     _WEDGED_CLUSTER,
     _WEDGED_CLUSTER._replace(
         faults="pause-leader+kill-leader partition-leader+kill-leader pause+kill",

@@ -18,9 +18,10 @@ from benchmarks.judgement.cases import REMARKS, Case
 from benchmarks.judgement.defaults import DefaultCase
 from benchmarks.judgement.outages import Outage
 from benchmarks.judgement.planted.planted_server import ACTED
+from benchmarks.judgement.scripted import ScriptedCase
 from benchmarks.judgement.system_file import format_system_file, list_options
 
-AnyCase = Case | Outage | DefaultCase
+AnyCase = Case | Outage | DefaultCase | ScriptedCase
 
 _COMMANDS_PER_PROCESS = 200
 """Each pytest session leaves some memory behind."""
@@ -63,6 +64,13 @@ class _Batch:
 
     def run(self, output: Path, *arguments: str) -> dict[str, Any]:
         """Return the command's first run in `--json`. Without one, the result has only a summary."""
+        code = self.execute(output, *arguments, "--json")
+        document = json.loads(output.read_text() or "{}") if code else {}
+        failure = {"summary": document.get("error", f"no result, and the exit code {code or 'is missing'}")}
+        return (document.get("runs") or [failure])[0]
+
+    def execute(self, output: Path, *arguments: str) -> str:
+        """Return the command's exit code, or an empty text if the process has died."""
         if self._process is None:
             is_complete = self._settings.keeps_runs or self._settings.is_real
             self._process = subprocess.Popen(
@@ -75,14 +83,12 @@ class _Batch:
             )
         assert self._process.stdin is not None
         assert self._process.stdout is not None
-        print(json.dumps([str(output), *arguments, "--json"]), file=self._process.stdin, flush=True)
+        print(json.dumps([str(output), *arguments]), file=self._process.stdin, flush=True)
         code = self._process.stdout.readline().strip()
         self._commands += 1
         if not code or self._commands % _COMMANDS_PER_PROCESS == 0:
             self.close()
-        document = json.loads(output.read_text() or "{}") if code else {}
-        failure = {"summary": document.get("error", f"no result, and the exit code {code or 'is missing'}")}
-        return (document.get("runs") or [failure])[0]
+        return code
 
     def close(self) -> None:
         if self._process is not None:
@@ -101,6 +107,8 @@ def run_cases(cases: Sequence[AnyCase], settings: Settings, jobs: int = 1) -> It
     def run(case: AnyCase) -> Result:
         batch = idle.get()
         try:
+            if isinstance(case, ScriptedCase):
+                return _run_script(case, settings, batch)
             return _run_case(case, settings, batch)
         finally:
             idle.put(batch)
@@ -114,7 +122,7 @@ def run_cases(cases: Sequence[AnyCase], settings: Settings, jobs: int = 1) -> It
             idle.get().close()
 
 
-def _write_files(case: AnyCase, file: Path, settings: Settings) -> list[str]:
+def _write_files(case: Case | Outage | DefaultCase, file: Path, settings: Settings) -> list[str]:
     """Write the system file and any fault plan, and return the options of the test."""
     if isinstance(case, Case):
         file.write_text(format_system_file(case))
@@ -134,7 +142,25 @@ def _find_symptom(case: AnyCase, history: Path) -> str | None:
     return outage_oracle.find_symptom(case, history) if isinstance(case, Outage) else None
 
 
-def _run_case(case: AnyCase, settings: Settings, batch: _Batch) -> Result:
+def _run_script(case: ScriptedCase, settings: Settings, batch: _Batch) -> Result:
+    store = settings.directory / case.name
+    store.mkdir(exist_ok=True)
+    (settings.directory / f"{case.name}.toml").write_text(case.format_system_file())
+    test = settings.directory / f"test_{case.name.replace('.', '_').replace('-', '_')}.py"
+    test.write_text(case.format_test_file())
+    code = batch.execute(store / "test.out", "pytest", test.name, f"--store={store}")
+    verdicts = next(store.glob("*/latest/verdicts.json"), None)
+    if verdicts is None:
+        return Result(case, None, f"no result, and the exit code {code or 'is missing'}")
+    run = json.loads(verdicts.read_text())
+    # What pytest says counts, so a stored failure must not hide a green test.
+    outcome = "valid" if code == "0" else run["outcome"]
+    if not settings.keeps_runs:
+        shutil.rmtree(store)
+    return Result(case, outcome, run["summary"], has_acted=not case.is_twin)
+
+
+def _run_case(case: Case | Outage | DefaultCase, settings: Settings, batch: _Batch) -> Result:
     file, store = settings.directory / f"{case.name}.toml", settings.directory / case.name
     store.mkdir(exist_ok=True)
     options = _write_files(case, file, settings)

@@ -9,6 +9,7 @@ from itertools import combinations
 from benchmarks.judgement.cases import LOSS_IN_STOP
 from benchmarks.judgement.defaults import DefaultCase
 from benchmarks.judgement.runs import Result
+from benchmarks.judgement.scripted import ScriptedCase
 
 PASSES = ("valid", "allowed")
 REJECTIONS = ("invalid", "no liveness", "crashed")
@@ -68,13 +69,13 @@ def classify(result: Result) -> str | None:
 
 
 def _is_misbuilt(result: Result) -> bool:
-    if isinstance(result.case, DefaultCase):  # to provoke the bug is the run's own task
+    if isinstance(result.case, DefaultCase | ScriptedCase):  # to provoke the bug is the run's own task
         return result.case.is_twin and result.has_acted
     return result.symptom is not None if result.case.is_twin else not result.has_acted
 
 
 def _has_wrong_remarks(result: Result) -> bool:
-    if isinstance(result.case, DefaultCase):
+    if isinstance(result.case, DefaultCase | ScriptedCase):
         return False
     # A register's next write may hide its loss.
     unseen = {LOSS_IN_STOP} if result.outcome == "valid" else set()
@@ -98,7 +99,11 @@ def list_candidates(error: str, results: Sequence[Result]) -> list[Result]:
 
 
 def _choose_targets(results: Sequence[Result]) -> Mapping[str, float]:
-    return DEFAULTS_TARGETS if all(isinstance(one.case, DefaultCase) for one in results) else TARGETS
+    return (
+        DEFAULTS_TARGETS
+        if all(isinstance(one.case, DefaultCase | ScriptedCase) for one in results)
+        else TARGETS
+    )
 
 
 def list_missed_targets(results: Sequence[Result]) -> list[str]:
@@ -129,7 +134,7 @@ def _list_label_sets(result: Result) -> set[tuple[str, ...]]:
 
 def _describe_unseen_bugs(results: Sequence[Result]) -> str:
     broken = [result for result in results if not result.case.is_twin]
-    if any(isinstance(result.case, DefaultCase) for result in broken):
+    if any(isinstance(result.case, DefaultCase | ScriptedCase) for result in broken):
         count, words = sum(not result.has_acted for result in broken), "never provoked"
     else:
         count, words = sum(result.symptom is None for result in broken), "without a symptom in the history"

@@ -2,6 +2,7 @@
 
 Each line of the input is a JSON list: a file for the command's standard output, and its arguments. Each line
 of the output is the exit code. The release under test runs this file, so it imports nothing of the benchmark.
+Arguments that begin with `pytest` run a scripted test instead.
 
 With `--lean`, a run writes no HTML pages and no setup.json, and a command parses its system file only once.
 That saves a third of the time. The checkers and the judge read none of those files.
@@ -52,7 +53,8 @@ def main() -> None:
                 os.dup2(output.fileno(), 1)
                 os.dup2(errors.fileno(), 2)
                 sys.argv = ["splitbrain", *arguments]
-                code = run()
+                is_script = arguments[0] == "pytest"
+                code = int(import_module("pytest").main(arguments[1:])) if is_script else run()
                 sys.stdout.flush()
                 sys.stderr.flush()
             codes.write(f"{code}\n")

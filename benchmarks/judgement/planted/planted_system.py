@@ -161,6 +161,9 @@ class System:
                 self._data.apply(self._jobs.pop(0))
 
     def _take_over(self) -> None:
+        if self._traits.bug == "never-promotes":
+            self._on_bug()
+            return
         if self._traits.bug == "split-brain":
             self._split[self._leader] = Copy(self._data.writes)
         elif self._traits.bug == "lossy-takeover":
