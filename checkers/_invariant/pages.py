@@ -60,10 +60,11 @@ def _has_work_stopped_at_fault(run: Run, poll: Poll) -> bool:
     sent, listed = run.select(poll.query), poll.result.collect_ids()
     living = [sent[key] for key in run.list_living_ids(poll.query)]
     last_done_ns = max((one.invoke.time for one in living if one.invoke.value in listed), default=-1)
-    undone = [one for one in living if one.invoke.time > last_done_ns]
+    # An ID that is missing from before a fault shows that the listing was already full.
+    undone = [one for one in living if one.invoke.value not in listed]
     targets = {one.invoke.node for one in living}
     for fault in list_injected_faults(run.history):
-        if not undone or last_done_ns > fault.begin_ns:
+        if last_done_ns > fault.begin_ns:
             continue
         begun_ns = fault.start.begun.time if fault.start else fault.begin_ns
         pending = [one for one in undone if one.end.time < begun_ns]

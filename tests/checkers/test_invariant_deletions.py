@@ -154,6 +154,17 @@ def test_a_pass_needs_a_deletion_and_a_listing_that_could_show_it(steps, listed,
     )
 
 
+@pytest.mark.parametrize(
+    ("listed", "expected"),
+    [([*range(30), *range(46, 56)], "unknown page-limit"), (range(56), "invalid missing")],
+)
+def test_a_page_that_a_burst_has_filled_is_no_work_that_the_first_fault_stopped(listed, expected):
+    result = polls({"ids": [[key] for key in listed], "size": len(listed)})
+    probe = "trickle", "order", 99, "ok", 99
+    steps = *map(order, range(56)), *KILL, *map(order, range(56, 70))
+    assert judge(*steps, *result, probe, *result) == expected
+
+
 def test_a_listing_that_may_be_cut_off_is_told_from_a_loss():
     orders = [*map(order, range(70))]
     for steps, is_suspect in ((orders, True), ([*orders[:51], KILL[0], *orders[51:], KILL[1]], False)):

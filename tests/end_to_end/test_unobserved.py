@@ -17,6 +17,7 @@ from splitbrain.harness.runner import Run, run_and_check, write_record
 from splitbrain.harness.scenarios.fault_script import FaultScript, ScriptStep
 from splitbrain.harness.scenarios.scenario import Fault, Scenario, run_scenario
 from splitbrain.harness.scenarios.script import Invocation
+from splitbrain.workloads.invariant import _PAGE_PROBES
 
 WORLD = "planted_world:Virtual"
 KILL = "kill:n1[start=2 duration=1 times=1]"
@@ -154,7 +155,8 @@ def test_a_pass_at_a_lowered_rate_has_not_tested_overload(run, mode):
 def test_a_default_bound_tells_late_from_lost(run, mode, more, known, outcome, words):
     results = run(mode, ORDERS + LISTED + more, "--rate=20", nemesis=KILL, known=known)
     assert results.outcome == outcome and words in results.summary
-    assert ("trickle" in results.counts) == words.startswith("The work")
+    # Without overtime, one round of the probe shows that the listing is no page.
+    assert (results.counts["trickle"]["ok"] == _PAGE_PROBES) == words.startswith("raise")
 
 
 @pytest.mark.parametrize("mode", ["forgets", "catches up", "correct"])
