@@ -316,7 +316,7 @@ class RequestChecks:
         if model == "counter":
             known = promised.read_missing_counter_as_zero(known)
         initial = promised.find_initial_value(model, known)
-        checker = promise and promised.build_checker(model, promise, initial)
+        checker = None if promise is None else promised.build_checker(model, promise, initial)
         is_promised = checker is not None
         if not is_promised and model in promised.UNAMBIGUOUS_MODELS and self._list_unchecked(events):
             promise = promised.DEFAULT_PROMISE  # linearizable calls keep any weaker promise too
