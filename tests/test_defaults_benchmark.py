@@ -44,7 +44,7 @@ def list_informed_options(case: DefaultCase) -> list[str]:
 
 @pytest.fixture(scope="module")
 def sample():
-    return defaults.draw_default_cases(0)[:200]
+    return defaults.draw_default_cases(0)[: 20 * len(defaults.FAMILIES)]
 
 
 def test_a_sample_has_every_value_of_each_dimension(sample):
