@@ -127,6 +127,10 @@ _IN_TEXT = {
     r"\b(?-i:Bearer|Basic) (?!(?-i:[A-Z]?[a-z]+)\b)([\w.~+/=-]{8,})": ("bearer ", "basic "),
     rf"\b(?:identified(?: with \w+)? by|password) (?:{_QUOTED})": ("identified", "password"),
     rf"""{_SURE_WORD}["'], b?(?:{_QUOTED})(?=\))""": _SURE_HINTS,  # as in set('password', 'X')
+    rf"""(?:passphrase|mnemonic|seed[ _-]phrase){_ASSIGNED}((?:[a-z]+ ){{2,23}}[a-z]+)(?![\w=:])""": (
+        *("phrase", "mnemonic"),
+    ),
+    rf"""(?<![a-z])(?:t?otp|pin|cvv){_ASSIGNED}\\?["']?(\d{{3,}})""": ("otp", "pin", "cvv"),
     _IN_SENTENCE: ("pass", "secret", "api key", "token"),
     _IN_LOGIN_CALL: ("auth", "login", "log_in", "signin", "sign_in", "credentials"),
     rf"""\b(?-i:AUTH)["',]* (?:["']?\w+["',]* )?["']?{_UNPLAIN}([^\s"']+)""": ("auth",),  # Redis

@@ -13,6 +13,7 @@ from functools import lru_cache
 _Span = tuple[int, int]
 
 RANDOM_LENGTH_MIN = 12
+_DISTINCT_MIN = 4
 _LONG = 20
 """From this length on, a word needs no mixture of cases."""
 
@@ -21,6 +22,7 @@ _PIECE = re.compile(r"[\w+-]+={0,2}")
 """A part of a path or of an address."""
 _CHUNK = re.compile(r"[A-Za-z\d+]+")
 _UUID = re.compile(r"[\da-f]{8}(?:-[\da-f]{4}){3}-[\da-f]{12}", re.IGNORECASE)
+_PREFIXED_UUID = re.compile(rf"(?:[a-z]{{1,8}}[_-])?({_UUID.pattern})", re.IGNORECASE)
 _IRREGULARITY = re.compile(
     r"[A-Za-z](?=\d)|\d(?=[A-Za-z])(?![A-Z][a-z]{3}|To)"
     r"|[a-z](?=[A-Z](?![a-z]{2}))(?!A[st]|B[ey]|I[dfnsp]|No|O[fnr]|To|Up)"
@@ -60,11 +62,19 @@ def _has_public_label(text: str, begin: int, end: int) -> bool:
 
 @lru_cache(maxsize=1 << 12)
 def _find_in_candidate(word: str) -> tuple[_Span, ...]:
-    if _UUID.fullmatch(word):  # as a part of a longer name, it only makes that name unique
-        return ((0, len(word)),)
+    if len({*word}) < _DISTINCT_MIN:
+        return ()
     if _is_dense(word):
         return ((0, len(word)),)
-    return tuple(piece.span() for piece in _PIECE.finditer(word) if _is_random_piece(piece[0]))
+    spans = []
+    for piece in _PIECE.finditer(word):
+        # After a long prefix, or in the name of a file, a UUID only makes that name unique.
+        uuid = _PREFIXED_UUID.fullmatch(word, *piece.span())
+        if uuid and (uuid.start(1) == piece.start() or "/" not in word):
+            spans.append(uuid.span(1))
+        elif _is_random_piece(piece[0]):
+            spans.append(piece.span())
+    return tuple(spans)
 
 
 def _is_dense(word: str) -> bool:
@@ -84,11 +94,14 @@ def _is_random_piece(piece: str) -> bool:
 
 
 def _is_random_chunk(chunk: str) -> bool:
-    if len(chunk) < RANDOM_LENGTH_MIN:
+    if len(chunk) < RANDOM_LENGTH_MIN or len({*chunk}) < _DISTINCT_MIN:
         return False
     irregularities = _count_irregularities(chunk)
     if len(chunk) >= _LONG:
-        return irregularities >= max(3, len(chunk) // 16) or (irregularities == 2 and chunk.islower())
+        is_counter = "0000" in chunk or chunk.isdigit()
+        has_many_digits = sum(map(str.isdigit, chunk)) >= 4 and not is_counter
+        needed = 2 if chunk.islower() and len(chunk) < 48 else max(3, len(chunk) // 16)
+        return has_many_digits or irregularities >= needed
     if _has_mixed_cases(chunk):
         return irregularities >= 3
     # Shorter hexadecimal words are the IDs of members, containers and commits.

@@ -28,6 +28,9 @@ FORMS = {
     "base32": lambda draw: base64.b32encode(draw.randbytes(25)).decode(),
     "letters": lambda draw: draw_word(draw, string.ascii_letters, 40),
     "UUID": lambda draw: str(uuid.UUID(bytes=draw.randbytes(16))),
+    "prefixed UUID": lambda draw: f"tok_{uuid.UUID(bytes=draw.randbytes(16))}",
+    "UUID in a URL": lambda draw: f"https://ping.test/{uuid.UUID(bytes=draw.randbytes(16))}",
+    "typed by hand": lambda draw: "sk_abcdefghij0123456789ABCD",
     "in a path": lambda draw: "https://hooks.test/services/" + draw_word(draw, ALPHANUMERIC, 24),
 }
 
@@ -73,6 +76,11 @@ def test_the_rules_of_system_files_hold_for_calls_and_logs(text):
 )
 def test_names_paths_and_the_ids_of_nodes_stay(text):
     assert Secrets().hide_output(text) == text
+
+
+def test_a_marked_phrase_or_number_is_hidden_as_a_whole():
+    text = 'passphrase: correct horse battery staple, {"otp":"493817"}, spin=1234'
+    assert Secrets().hide_output(text) == 'passphrase: (hidden), {"otp":"(hidden)"}, spin=1234'
 
 
 def test_a_historys_own_values_stay_but_not_what_it_only_quotes(tmp_path):
