@@ -166,7 +166,8 @@ def _list_availability_checkers(test: Test) -> list[Checker]:
 
     roles = test.options.roles
     if roles.available is not None:
-        recovery_seconds = test.system.get_max_recovery_seconds(test.options)
+        # A node that an earlier fault has hit gets as long as the recovery itself would wait for it.
+        recovery_seconds, _ = declared.find_longest_recovery(test.system, test.options)
         promise, options = roles.available, test.options
         empty = _list_nodes_without_data(test)
         service = [PromisedService(promise, options, recovery_seconds, empty)] if promise.without else []

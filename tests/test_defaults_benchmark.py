@@ -109,6 +109,12 @@ def test_a_well_timed_fault_shows_each_bug_and_nothing_in_its_twin(monkeypatch, 
         assert result.has_acted != result.case.is_twin, result.case.name
 
 
+def test_a_node_that_still_recovers_within_the_default_deadline_is_not_blamed(tmp_path):
+    twin = find_default_case("wedges.three.partition+kill.register.60s.0s.data.4s.all.named.available.twin")
+    (result,) = run_cases([twin], Settings(sys.executable, tmp_path))
+    assert result.outcome in (*score.PASSES, "unknown"), result.summary
+
+
 @pytest.mark.usefixtures("real_processes")
 def test_a_scripted_case_passes_only_on_its_twin(tmp_path):
     case = find_scripted_case("script.read-only.command.set-get.fixture.ls.own.kill")
