@@ -28,6 +28,7 @@ from splitbrain.harness.records.availability import DATACENTER, LEADER, ONE
 from splitbrain.harness.records.losable_nodes import count_losable, is_target, iter_voting_groups
 from splitbrain.harness.run.driver import PhaseDriver
 from splitbrain.harness.run.starvation import compute_conclusive_seconds
+from splitbrain.harness.systems.declared import find_longest_recovery
 from splitbrain.harness.test import Test
 
 FAULTS_MAX = 12
@@ -203,10 +204,8 @@ def judge_active_fault(test: Test, history: History, begin_ns: int) -> Literal["
 
 
 def _build_checker(test: Test) -> PromisedService:
-    promise, recovery_seconds = (
-        test.options.roles.available,
-        test.system.get_max_recovery_seconds(test.options),
-    )
+    promise = test.options.roles.available
+    recovery_seconds, _ = find_longest_recovery(test.system, test.options)
     assert promise is not None
     return PromisedService(promise, test.options, recovery_seconds)
 
