@@ -38,6 +38,12 @@ TARGETS: Mapping[str, str] = {
 }
 """The description of each way to partition a cluster."""
 
+LEADER_CUTS: Mapping[str, str] = {
+    "leader-one-way": "the leader does not hear the others, or is not heard by them",
+    "leader-partial": "the leader loses some of the nodes, which still reach the others",
+}
+"""The cuts that a run gets only if it names them. Many systems do not promise to serve during those."""
+
 SUCCESSOR = "successor"
 """The target of the second half of a succession.
 
@@ -126,6 +132,13 @@ async def _draw_grudge(
         case "leader" | "next-leader":
             node, note = await targets.choose_leader(environment, target)
             sides = grudges.split_one(nodes, node)
+        case "leader-one-way":
+            node, note = await targets.choose_leader(environment)
+            sides = grudges.split_one(nodes, node)
+        case "leader-partial":
+            node, note = await targets.choose_leader(environment)
+            others = [one for one in nodes if one != node]
+            sides = (node,), tuple(random.sample(others, random.randint(1, len(others) - 1)))
         case "one":
             sides = grudges.split_one(nodes, targets.choose_node_preferring_running(environment))
         case str() if targets.is_numbered_server_target(environment, target):
@@ -148,7 +161,7 @@ async def _draw_grudge(
             sides = grudges.split_one(nodes, target)
         case _:
             raise ValueError(f"no such target: {target!r}; there are {', '.join(TARGETS)}")
-    if target in ("one-way", "datacenter-one-way"):
+    if target in ("one-way", "leader-one-way", "datacenter-one-way"):
         senders, receivers = random.sample(sides, 2)
         return grudges.one_way_grudge(senders, receivers), note
     return grudges.complete_grudge(sides), note
@@ -162,7 +175,7 @@ def build_partition_package(
     nodes = max(nodes, 2)  # a single node has no links, which the caller reports
     possible = [
         target
-        for target in TARGETS
+        for target in [*TARGETS, *(cut for cut in LEADER_CUTS if cut in timing.targets)]
         if nodes >= _LEAST_NODES.get(target, 2)
         and (SEVERAL_DATACENTERS in capabilities or not target.startswith(targets.DATACENTER))
     ]
@@ -204,5 +217,5 @@ def _add_partitions_of_next_leader(schedule: Sequence[Operation], leader_seconds
     return found
 
 
-_LEAST_NODES = {SUCCESSION: 3, "minority": 3, "majorities-ring": 3, "bridge": 3}
+_LEAST_NODES = {SUCCESSION: 3, "minority": 3, "majorities-ring": 3, "bridge": 3, "leader-partial": 3}
 """The number of nodes below which a target would cut nothing."""

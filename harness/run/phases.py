@@ -58,6 +58,9 @@ _PEAK_NS = 6_000_000_000
 """How long the peak rate lasts: an election, and the service after it. A longer wait is for a system that is
 late, and full processors would excuse that."""
 
+_CROWD_CLIENTS, _CROWD_RATE = 100, 1000
+"""From so many clients and operations a second on, they start in bursts."""
+
 CLIENTS_STREAM = "clients"
 """The name of the workload's random stream."""
 
@@ -103,7 +106,11 @@ def pace_clients(test: Test, source: gen.Source, get_change_ns: Callable[[], int
 
 def get_burst_size(test: Test) -> int:
     """Return how many of the workload's operations start at a time."""
-    return test.workload.get_burst_size(test) if isinstance(test.workload, SendsBursts) else 1
+    if isinstance(test.workload, SendsBursts):
+        return test.workload.get_burst_size(test)
+    # A busy event loop cannot time single operations at a high rate, and would send a fraction of them.
+    is_crowd = test.concurrency >= _CROWD_CLIENTS and test.rate >= _CROWD_RATE
+    return test.concurrency // 4 if is_crowd else 1
 
 
 class PhaseRunner:

@@ -11,6 +11,8 @@ Rules
 3. An awaited takeover from one node is *required*. Without one by the bound, the run is `unknown`.
 4. A fault that a promise of availability covers lasts until that promise is kept or broken. A broken one is
    watched until load cannot explain it, because its reruns share the processors.
+5. A *brief* fault ends as soon as the others have served some operations. The run's first takeover has
+   already given the checkers their evidence, and a further one only gives a bug another chance to show.
 """
 
 from __future__ import annotations
@@ -39,6 +41,7 @@ UNTIL_SERVICE_SECONDS = 3.0
 
 _SERVICE_OPERATIONS = 60
 _SERVICE_SECONDS_MIN, _SERVICE_SECONDS_MAX = 2.0, 10.0
+_BRIEF_SERVICE_SECONDS_MIN = 0.5
 _CALM_NS = 2_100_000_000
 """The time without errors after which `checkers.faults` also sees a takeover."""
 _LOOK_GROWTH = 0.125
@@ -55,6 +58,11 @@ def compute_bound_seconds(test: Test) -> float:
 def compute_service_seconds(test: Test) -> float:
     """Return how long the clients need to put something at stake, or to show what a takeover has broken."""
     return min(max(_SERVICE_SECONDS_MIN, _SERVICE_OPERATIONS / test.rate), _SERVICE_SECONDS_MAX)
+
+
+def compute_brief_service_seconds(test: Test) -> float:
+    """Return how long the others serve before a brief fault ends."""
+    return min(max(_BRIEF_SERVICE_SECONDS_MIN, _SERVICE_OPERATIONS / test.rate), _SERVICE_SECONDS_MAX)
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,6 +140,7 @@ class TakeoverWait:
     min_seconds: float
     bound_seconds: float
     service_seconds: float
+    is_brief: bool = False
     taken_over_ns: int | None = None
     """When the rest took over, or None if it has not, or had no need to."""
     is_served: bool = False
@@ -147,10 +156,13 @@ class TakeoverWait:
             is_felt = self.is_served and seconds >= self.quiet_seconds
         else:
             served = (now_ns - self.taken_over_ns) / 1e9 / self.service_seconds
-            is_felt = served >= (1 if self._is_calm(now_ns) else 2)  # some hosts may still be failing
+            may_still_fail = not (self.is_brief or self._is_calm(now_ns))
+            is_felt = served >= (2 if may_still_fail else 1)
             # A burst of answers to waiting requests is no service.
             halfway_ns = self.taken_over_ns + int(self.service_seconds * 5e8)
             is_felt = is_felt and not self.service.has_stalled(self._hosts, halfway_ns, now_ns)
+        if is_felt and self.is_brief:
+            return True
         may_end = (is_felt and seconds >= self.min_seconds) or seconds >= self.bound_seconds
         return self._is_promise_decided(now_ns, seconds, may_end) if self.loss.is_promised else may_end
 
@@ -172,7 +184,8 @@ class TakeoverWait:
         # A system may be unable to name its new leader while a node is away.
         still_leads = must_replace and self._replaced_ns is None and (leader is not None or not returned_ns)
         self.is_served = returned_ns is not None and not still_leads
-        self.taken_over_ns = max(returned_ns or 0, self._replaced_ns or 0) or None if self.is_served else None
+        times_ns = [time_ns for time_ns in (returned_ns, self._replaced_ns) if time_ns]
+        self.taken_over_ns = max(times_ns) if self.is_served and times_ns else None
 
     def _is_promise_decided(self, now_ns: int, seconds: float, may_end: bool) -> bool:
         """Apply rule 4. The looks are few, because each one reads the history."""

@@ -17,6 +17,8 @@ Rules
    promise of availability gets the faults that `harness.run.absences` lists.
 6. The faults of a plan with `until` have one cycle each. An optional one is left out after a fault that
    lasted its whole `duration`.
+7. Once a known leader has been replaced, the faults that take nodes away are brief. They last as long as that
+   takeover did, and not as long as the system says that one may take.
 """
 
 from __future__ import annotations
@@ -104,6 +106,8 @@ class TurnTaker:
         self._random = test.make_random_generator("turns")
         self._takeover_seconds = 0.0
         """How long the longest fault with a takeover has lasted."""
+        self._brief_seconds = 0.0
+        """How long a brief fault lasts, or 0 if no leader has been replaced yet."""
         self._lacks_takeover: set[str] = set()
         """The faults that have waited in vain. Their later turns do not wait again."""
 
@@ -147,8 +151,11 @@ class TurnTaker:
     def _find_latest_ns(self, turn: Turn) -> int:
         """Return the last time at which a turn fits into the time limit, with its passive observation."""
         starts = sum(is_fault_start(step.f) for step in turn.steps)
-        seconds = self._takeover_seconds if _is_on_leader(turn) else 0.0
-        seconds = max(seconds or turn.seconds, self._takeover_seconds, turn.min_seconds)
+        if self._may_be_brief(turn):
+            seconds = self._brief_seconds
+        else:
+            seconds = self._takeover_seconds if _is_on_leader(turn) else 0.0
+            seconds = max(seconds or turn.seconds, self._takeover_seconds, turn.min_seconds)
         observed_seconds = self._test.seconds_after_heal * self._test.workload.is_passive
         return self._cycle.limit_ns - nanoseconds(starts * seconds + turn.quiet_seconds + observed_seconds)
 
@@ -351,12 +358,19 @@ class TurnTaker:
         return await self._perform(turn)
 
     async def _perform(self, turn: Turn, *, may_repeat: bool = True) -> Outcome:
-        series, has_had_takeover = turn.series, bool(self._takeover_seconds)
+        series = turn.series
+        has_had_takeover = self._takeover_seconds > 0
+        if self._may_be_brief(turn):
+            seconds = min(turn.seconds, self._brief_seconds)
+            turn = replace(turn, is_brief=True, seconds=seconds, quiet_seconds=_QUIET_SECONDS[0])
         if series.name in self._lacks_takeover:
             turn = replace(turn, awaits_takeover=False)
         outcome = await self._cycle.perform(turn)
         if outcome.has_taken_over and not turn.min_seconds:
             self._takeover_seconds = max(self._takeover_seconds, outcome.seconds)
+        if outcome.wait and outcome.wait.loss.leader and outcome.wait.taken_over_ns:
+            seconds = (outcome.wait.taken_over_ns - outcome.wait.begin_ns) / 1e9
+            self._brief_seconds = seconds + takeover.compute_brief_service_seconds(self._test)
         if not (outcome.wait and outcome.was_in_vain):
             return outcome
         if outcome.wait.loss.is_required and has_had_takeover and may_repeat and series.timing != "until":
@@ -367,6 +381,12 @@ class TurnTaker:
             message = _describe_missing_takeover(self._test, turn, outcome.wait.loss, outcome.seconds)
             self._driver.problems.add("doubt", message, code=NO_TAKEOVER)
         return outcome
+
+    def _may_be_brief(self, turn: Turn) -> bool:
+        series = turn.series
+        # A turn without a key was added for evidence, which needs its whole length.
+        is_open = series.timing == "open" and series.key is not None and not turn.min_seconds
+        return is_open and turn.kind.isolates_nodes and self._brief_seconds > 0
 
     def _list_effective_faults(self) -> list[Fault]:
         return list_effective_faults(self._injector.build_history())
