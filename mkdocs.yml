@@ -86,6 +86,7 @@ nav:
       - reference/transactions.md
       - reference/histories.md
   - proconsul:
+      - proconsul/main-job.md
       - proconsul/claims.md
       - tutorials/raft.md
       - proconsul/configuration.md

@@ -19,6 +19,7 @@ import zlib
 from collections.abc import Generator, Iterator, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -46,9 +47,9 @@ from splitbrain.harness.options.parsing import write_options
 from splitbrain.harness.scripted.options import share_command_line
 from splitbrain.harness.store import StoreError, TestRecord
 from splitbrain.harness.store.fallback import format_fallback_notices
-from splitbrain.harness.suite import BRIEF, main_job
+from splitbrain.harness.suite import BRIEF, RUNS, main_job, repeats
 from splitbrain.harness.suite.gate import list_stale_warnings, read_gate
-from splitbrain.harness.suite.run import PromiseTestRun
+from splitbrain.harness.suite.run import OUTCOME, PromiseTestRun
 from splitbrain.harness.support.secrecy import Secrets, hide_recent_secrets
 from splitbrain.harness.support.terminal import make_printable
 from splitbrain.harness.worlds import SetupError
@@ -56,6 +57,7 @@ from splitbrain.harness.worlds.catalogue import get_world_traits
 
 if TYPE_CHECKING:
     from splitbrain.harness.scripted.cluster import ScriptedCluster
+    from splitbrain.harness.suite.depth import SimulatedDepth
     from splitbrain.harness.suite.night import PlannedRun, PytestNightRunner
     from splitbrain.harness.suite.overlap import OverlappingRuns
     from splitbrain.harness.suite.scripted import ScriptedTestRun
@@ -102,6 +104,8 @@ def pytest_configure(config: pytest.Config) -> None:
     cleanup = ExitStack()
     config.add_cleanup(cleanup.close)
     try:
+        if not worker:
+            repeats.restore_options(config)
         cleanup.enter_context(apply_limit_option(config.option))
         validate.check_nightly_options(config.option)
         options = _add_stored_options(read_options(config.option), cleanup)
@@ -197,11 +201,14 @@ def pytest_unconfigure(config: pytest.Config) -> None:
 
 
 @pytest.hookimpl(trylast=True)
-def pytest_collection_modifyitems(config: pytest.Config, items: Sequence[pytest.Item]) -> None:
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Validate the options before any test runs.
 
     pytest would show a UsageError from `pytest_generate_tests` as a collection error, so it is raised here.
     """
+    if postponed := repeats.list_postponed(config, items):
+        items[:] = [item for item in items if item not in postponed]
+        config.hook.pytest_deselected(items=postponed)
     if any(map(_is_scripted, items)) and not hasattr(config, "workerinput"):
         read_gate(config, read_options(config.option).system)
     if any(FIXTURE in getattr(item, "fixturenames", ()) for item in items):
@@ -240,7 +247,8 @@ def pytest_xdist_node_collection_finished(node: Any, ids: Sequence[str]) -> None
 
 def _list_workload_nemesis_pairs(config: pytest.Config) -> list[tuple[str, str]]:
     options = read_options(config.option)
-    return [(workload, options.nemesis) for workload in _list_selected_workloads(options)]
+    names = main_job.list_tests(options) or _list_selected_workloads(options)
+    return [(name, options.nemesis) for name in names]
 
 
 def _format_test_id(pair: tuple[str, str]) -> str:
@@ -254,7 +262,7 @@ def _list_selected_workloads(options: RunOptions) -> list[str]:
     if asked is not None:
         return workloads.parse_workload_names(asked)
     if main_job.is_main_job(options):
-        return list(main_job.WORKLOADS)
+        return [name for name in main_job.list_tests(options) if name not in main_job.SIMULATED_DEPTHS]
     if (description := resolve.read_system_file(options)) is not None:
         return list(description.promises or workloads.DEFAULT)
     with suppress(registry.UnknownName):  # `_check_options` reports it
@@ -298,7 +306,7 @@ def _build_test(options: RunOptions, workload: str, nemesis: str) -> Test:
 
 
 @pytest.fixture
-def splitbrain_promise(request: pytest.FixtureRequest) -> PromiseTestRun | PlannedRun:
+def splitbrain_promise(request: pytest.FixtureRequest) -> PromiseTestRun | PlannedRun | SimulatedDepth:
     """Provide one run: a workload under the selected nemesis. Call its `run()` method.
 
         def test_my_system(splitbrain_promise):
@@ -315,6 +323,12 @@ def splitbrain_promise(request: pytest.FixtureRequest) -> PromiseTestRun | Plann
         return PlannedRun(config.stash[_NIGHT], request.param, request)
     if len(items := request.session.items) > 1 and _OVERLAP not in config.stash:
         config.stash[_OVERLAP] = _plan_overlapping_runs(config, items)
+    if (depth := request.param[0]) in main_job.SIMULATED_DEPTHS:
+        from splitbrain.harness.suite.depth import SimulatedDepth, explain_missing_seeds
+
+        if reason := explain_missing_seeds(config, depth):
+            pytest.skip(f"skipped: {reason}")
+        return SimulatedDepth(request.node, depth, config.stash.get(_OVERLAP, None))
     record = _build_record(config, *request.param)
     test = assembly.build_test(record)
     if test.promise is None:
@@ -331,15 +345,25 @@ def _build_record(config: pytest.Config, workload: str, nemesis: str) -> TestRec
 
 def _plan_overlapping_runs(config: pytest.Config, items: Sequence[Any]) -> OverlappingRuns | None:
     """Give the runs of all tests to a pool, if they can overlap."""
-    from splitbrain.harness.suite.job import RunJob
-    from splitbrain.harness.suite.overlap import OverlappingRuns, create_pool
+    from splitbrain.harness.suite.depth import explain_missing_seeds
+    from splitbrain.harness.suite.job import RunJob, preload_modules
+    from splitbrain.harness.suite.overlap import OverlappingRuns, can_overlap, create_pool
+    from splitbrain.harness.suite.seeds import SeedJob
 
-    if (pool := create_pool(config, items)) is None:
+    if not can_overlap(config, items):
         return None
-    records = (_build_record(config, *item.callspec.params[FIXTURE]) for item in items)
+    options = read_options(config.option)
+    pairs = [item.callspec.params[FIXTURE] for item in items]
+    depths = [name for name, _ in pairs if name in main_job.SIMULATED_DEPTHS]
+    records = (_build_record(config, *pair) for pair in pairs if pair[0] not in depths)
     promised = (record for record in records if assembly.build_test(record).promise is not None)
-    jobs = [RunJob(record, read_options(config.option), config.option.verbose < 1) for record in promised]
-    runs = OverlappingRuns(pool, jobs)
+    jobs = [RunJob(record, options, config.option.verbose < 1) for record in promised]
+    depths = [depth for depth in depths if explain_missing_seeds(config, depth) is None]
+    seeds = SeedJob(options, depths, repeats.get_failed_turns(config)) if depths else None
+    pool = create_pool(options, len(items), partial(preload_modules, jobs[0]) if jobs else None)
+    if pool is None:
+        return None
+    runs = OverlappingRuns(pool, jobs, seeds)
     config.add_cleanup(runs.close)
     return runs
 
@@ -411,7 +435,12 @@ def pytest_runtest_makereport(
         setattr(report, name, Secrets().hide_in(getattr(report, name), hide_recent_secrets))
     if briefs := [value for name, value in report.user_properties if name == BRIEF]:
         setattr(report, BRIEF, briefs)
-        report.user_properties = [pair for pair in report.user_properties if pair[0] != BRIEF]
+        runs: list[Any] = [value for name, value in report.user_properties if name == OUTCOME]
+        setattr(report, RUNS, runs)
+        report.user_properties = [pair for pair in report.user_properties if pair[0] not in (BRIEF, OUTCOME)]
+        report.user_properties += [(OUTCOME, f"{name}: {outcome}") for name, outcome, _ in runs]
+    if FIXTURE in getattr(item, "fixturenames", ()) or _is_scripted(item):
+        repeats.remember_result(item, report)
     return report
 
 
@@ -486,9 +515,10 @@ def _format_header_lines(config: pytest.Config) -> list[str]:
 @pytest.hookimpl(wrapper=True, tryfirst=True)
 def pytest_terminal_summary(terminalreporter: Any, exitstatus: int) -> Generator[None, Any, Any]:
     """Print the runs after pytest's own list of failures, so that the outcome comes last."""
-    from splitbrain.harness.suite.summary import shorten_failures, write_summary
+    from splitbrain.harness.suite.summary import hide_pytests_failures, shorten_failures, write_summary
 
     shorten_failures(terminalreporter)
+    hide_pytests_failures(terminalreporter)
     result = yield
     for line in list_stale_warnings(terminalreporter.config):
         terminalreporter.write_line(line, yellow=True)

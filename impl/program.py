@@ -24,7 +24,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, ClassVar
 
-from splitbrain.impl.config import AgentConfig, BrokenConfig
+from splitbrain.impl.config import LOG_LEVELS, AgentConfig, BrokenConfig
 from splitbrain.impl.dns import server as dns
 from splitbrain.impl.http.server import HttpServer, start_http_server
 from splitbrain.impl.ports import Ports
@@ -88,7 +88,9 @@ class AgentRunner:
 
     def create_log_handler(self) -> logging.Handler:
         """Return a handler for standard error. The simulator passes it this agent's records."""
-        return logs.configure_handler(logging.StreamHandler(), self.config.log)
+        handler = logs.configure_handler(logging.StreamHandler(), self.config.log)
+        handler.setLevel(LOG_LEVELS[self.config.log_level])
+        return handler
 
     async def __call__(self, ports: Ports) -> int:
         """Run the agent, and return 0 after it has stopped on request. Raises FatalError."""

@@ -108,6 +108,8 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "harness/scenarios/fault_script.py": ("harness", "nemesis.values"),
     "harness/scenarios/validation.py": ("harness", "nemesis.values"),
     "harness/simulation/seeds.py": ("harness", "nemesis"),
+    "harness/simulation/quick.py": ("harness", "nemesis"),
+    "harness/suite": ("harness", "workloads"),
     "harness/cli/simulation.py": OURS,
     "harness": ("harness",),
 }

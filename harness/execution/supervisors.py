@@ -25,6 +25,7 @@ from splitbrain.harness.support.terminal import make_printable
 from splitbrain.harness.test import get_online_checkers
 from splitbrain.harness.workers.dask_counts import SharedCounts
 from splitbrain.harness.worlds import Cluster, ConfigurableWorld
+from splitbrain.harness.worlds.sim import Sim
 
 
 class ImageOrigin(NamedTuple):
@@ -83,6 +84,8 @@ class TerminalSupervisor(Supervisor):
         progress.notes_overtime = self.notes_overtime
         if isinstance(run.world, ConfigurableWorld):
             run.world.tell = progress.print_line
+        if isinstance(run.world, Sim):
+            run.world.pause_display = progress.pause
         # The simulator's invariants stop a run anyway, and its seed must repeat it under any command.
         ends_early = self.ends_at_failure and not (self.stop_on_violation or run.test.is_simulated)
         on_failure = partial(self.announce_failure, run.test.name) if ends_early else None

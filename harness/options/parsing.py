@@ -143,6 +143,16 @@ def read_options(parsed: RunOptions | Options) -> RunOptions:
     )
 
 
+def add_default_arguments(parsed: Options, words: Sequence[str]) -> None:
+    """Give `parsed` the options in `words`, unless the user has given them. Raises WrongOption."""
+    further, given = parse_options(words), read_options(parsed).given
+    added = read_options(further).given - given
+    for option in TABLE:
+        if option.attribute in added:
+            setattr(parsed, option.destination, getattr(further, option.destination))
+            setattr(parsed, _EXPLICIT, (*getattr(parsed, _EXPLICIT, ()), option.destination))
+
+
 def write_options(options: RunOptions, parsed: Options) -> None:
     """Change `parsed` to have the values of `options`, so that pytest's `getoption` and workers see them."""
     before = read_options(parsed)

@@ -94,6 +94,14 @@ def reconstruct_pytest_command(arguments: Sequence[str], *, load_plugin: bool) -
     ]
 
 
+def build_pytest_argv() -> list[str]:
+    """Return the argv prefix that runs `pytest harness/`, without any selection of tests."""
+    harness = Path(__file__).resolve().parents[1]
+    if not (harness.parent / "pyproject.toml").exists():  # an installed package
+        return build_splitbrain_test_argv()
+    return [*_find_console_script_command("pytest", "pytest"), f"{os.path.relpath(harness)}/"]
+
+
 def build_splitbrain_test_argv() -> list[str]:
     """Return the argv prefix that invokes `splitbrain test` from the current directory."""
     return [*_find_console_script_command("splitbrain", "splitbrain.harness.cli"), "test"]

@@ -24,6 +24,8 @@ Format 4 has `exits` only in the fault `terminate`. Format 5 has no function `co
 power cuts, and no `leaders` in `script-end`. Format 7 has no `unreached` in power cuts."""
 TRACE = 1
 """protocol.jsonl. test.json holds its version too."""
+VIOLATION = 1
+"""violation.json."""
 DIGEST = 4
 """A line of runs.jsonl. Each line has a version, because the files of several stores can be concatenated.
 Format 1 has no `causes`, format 2 names crashes as release 0.3.0 did, and format 3 has no
@@ -74,6 +76,7 @@ NEWEST = {
     "verdicts.json": VERDICTS,
     "history.jsonl": HISTORY,
     "protocol.jsonl": TRACE,
+    "violation.json": VIOLATION,
     "runs.jsonl": DIGEST,
     "night.json": NIGHT,
     "variants.json": VARIANTS,

@@ -83,6 +83,7 @@ from splitbrain.harness.store import StoreError, calls, samples
 from splitbrain.harness.store import protocol_trace as protocol
 from splitbrain.harness.store.chosen_load import record_chosen_load, record_recovery_bound
 from splitbrain.harness.store.run_directory import UNFINISHED
+from splitbrain.harness.store.violation import VIOLATION_FILE, ViolationPlace, write_violation
 from splitbrain.harness.systems import LEADER_SECONDS
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.declared import list_third_party_nodes
@@ -463,7 +464,7 @@ class _TestRunner:
             errors = (*self.exits.describe_restarts(), *iter_latest_errors(cluster))
             return [*map(self.collector.secrets.hide, errors)]
 
-        return show_waiting(self.world.tell, list_errors)
+        return show_waiting(self.world.tell, list_errors, self.test.name)
 
     async def _start_system(self, cluster: Cluster) -> None:
         def on_ready() -> None:
@@ -591,9 +592,17 @@ class _TestRunner:
     def _on_violation(self, what: str) -> None:
         if isinstance(what, InvariantReport):
             self.problems.add("violation", str(what), code="invariant", node=what.node, detail=what.invariant)
+            if what.place is not None:
+                self._write_place(what.place)
         else:
             self.problems.add("violation", what, code="invariant", detail=what.partition(":")[0])
         self._stop_at_violation()
+
+    def _write_place(self, place: Mapping[str, Any]) -> None:
+        try:
+            write_violation(self.directory, msgspec.convert(place, ViolationPlace))
+        except OSError as error:
+            self.problems.add("store", f"{VIOLATION_FILE}: {error.strerror}")
 
     def _stop_at_violation(self) -> None:
         if self.phases is not None:

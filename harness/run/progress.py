@@ -53,6 +53,7 @@ class ProgressDisplay:
         self._operations: float | None = None
         """When the first operation began."""
         self._printed = 0.0
+        self._live: Live | None = None
 
     def on_phase(self, name: str) -> None:
         if name == "stopping":
@@ -142,10 +143,19 @@ class ProgressDisplay:
         if not self._console.is_terminal:
             yield
             return
-        with _show_live_display(
-            Live(self, console=self._console, refresh_per_second=5, transient=True, redirect_stdout=False)
-        ):
+        live = Live(self, console=self._console, refresh_per_second=5, transient=True, redirect_stdout=False)
+        with _show_live_display(live):
+            self._live = live
             yield
+
+    @contextmanager
+    def pause(self) -> Iterator[None]:
+        """Leave the terminal to a debugger within a block."""
+        if self._live is not None:
+            self._live.stop()
+        yield
+        if self._live is not None:
+            self._live.start()
 
 
 @contextmanager

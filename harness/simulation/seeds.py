@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 import traceback
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import nullcontext, suppress
 from random import Random
 from typing import NamedTuple
@@ -18,6 +18,7 @@ from splitbrain.harness.assembly import find_workload as workload_of
 from splitbrain.harness.faults.kinds import decode_record
 from splitbrain.harness.faults.operations import is_fault_start
 from splitbrain.harness.faults.plan import NemesisError
+from splitbrain.harness.faults.plan_files import load_plan
 from splitbrain.harness.faults.plan_text import format_plan
 from splitbrain.harness.options import (
     SIMULATED_WORLD,
@@ -32,7 +33,8 @@ from splitbrain.harness.options.joining import add_join_settings
 from splitbrain.harness.records.failure_kinds import join_key
 from splitbrain.harness.records.spec import BaseSpec, Spec, generate_node_names
 from splitbrain.harness.scenarios.scenario import Scenario, SimulatedRun, simulate_seed
-from splitbrain.harness.simulation.cores import CORES, simulate_core
+from splitbrain.harness.simulation import quick
+from splitbrain.harness.simulation.cores import CORES, CoreBatch, simulate_core
 from splitbrain.harness.simulation.topologies import (
     DRAWABLE_FIELDS,
     READ_MODES,
@@ -41,10 +43,12 @@ from splitbrain.harness.simulation.topologies import (
     list_topologies,
 )
 from splitbrain.harness.store import KEPT, Outcome, TestRecord
+from splitbrain.harness.store.violation import ViolationPlace
 from splitbrain.harness.systems import System
 from splitbrain.harness.systems.declared import (
     list_maintenance_operations,
 )
+from splitbrain.harness.systems.proconsul.search import draw_quick_settings
 from splitbrain.harness.worlds.sim.coverage import LineCoverage, measure_coverage
 from splitbrain.nemesis.membership import can_transfer_leadership
 from splitbrain.nemesis.named_plans import EQUAL_NODES, ONE_VERSION, VIRTUAL_TIME, list_impossible_plans
@@ -83,6 +87,9 @@ class SweepPlan(BaseSpec, frozen=True, kw_only=True):
     """Whether some seeds get a named plan in place of `nemesis`, as in a sweep without `--nemesis`."""
     retries_longer: bool = False
     """Whether a seed that tested nothing runs once more, four times as long, and then with rarer faults."""
+    is_quick: bool = False
+    """Whether the seeds are quick ones (`harness.simulation.quick`), as far as the options leave that
+    open."""
 
     @classmethod
     def from_options(cls, options: RunOptions | Options, workloads: Iterable[str]) -> SweepPlan:
@@ -125,6 +132,8 @@ class SweepPlan(BaseSpec, frozen=True, kw_only=True):
         If the plan does not specify the request rate or a system setting, a random value is derived from the
         seed. So are `drawn_fields`, among the values for which the system promises the workload.
         """
+        if self.is_quick:
+            return self._build_quick_record(workload, seed)
         record = self._build_record_with_own_nemesis(workload, seed)
         return self._draw_faults(record) if self.draws_plans else record
 
@@ -134,9 +143,11 @@ class SweepPlan(BaseSpec, frozen=True, kw_only=True):
 
     def _simulate_and_count(self, workload: str, seed: int) -> tuple[SimulatedRun, dict[str, int]]:
         record = self.build_test_record(workload, seed)
+        if self.is_quick:  # another seed costs no more than a second try
+            return simulate_seed(record), {}
         played, counts = simulate_seed(record), {"named plan": 1} if record.nemesis != self.nemesis else {}
         for replaced, fallback in self._iter_fallbacks(workload, record):
-            if not _has_tested_nothing(played):
+            if not has_tested_nothing(played):
                 break
             played, counts = simulate_seed(fallback), {f"{replaced} that tested nothing": 1}
         return played, counts
@@ -151,6 +162,29 @@ class SweepPlan(BaseSpec, frozen=True, kw_only=True):
             yield "short run", longer
             if not (record.interval or record.plan.interval):
                 yield "dense run", msgspec.structs.replace(longer, interval=record.time_limit)
+
+    def _build_quick_record(self, workload: str, seed: int) -> TestRecord:
+        record = self._draw_quick_faults(seed)._build_record_with_fixed_topology(workload, seed)
+        if not self.topologies:
+            return record
+        chosen = quick.choose_topology(seed).build_spec_fields() | {"reads": quick.choose_reads(seed)}
+        fields = {name: value for name, value in chosen.items() if name in self.drawn_fields}
+        drawn = msgspec.structs.replace(record, **fields)
+        promises = registry.create_system(self.system).promises(drawn.build_system_options(drawn.nodes))
+        return drawn if workload in promises else msgspec.structs.replace(drawn, reads=record.reads)
+
+    def _draw_quick_faults(self, seed: int) -> SweepPlan:
+        faults = load_plan(self.nemesis)
+        if self.interval or self.fault_duration or self.moment or not faults.has_only_options:
+            return self
+        timing = quick.draw_timing(Random(f"{seed}/quick"))
+        return msgspec.structs.replace(
+            self,
+            nemesis=quick.choose_nemesis(self.nemesis, faults, seed) if self.nodes >= 3 else self.nemesis,
+            interval=timing.interval,
+            fault_duration=timing.fault_duration,
+            time_limit=self.time_limit or timing.time_limit,
+        )
 
     def _draw_faults(self, record: TestRecord) -> TestRecord:
         """Return `record` with a drawn plan, unless the options or the workload need another timing."""
@@ -200,8 +234,13 @@ class SweepPlan(BaseSpec, frozen=True, kw_only=True):
     def _build_record_with_fixed_topology(self, workload: str, seed: int) -> TestRecord:
         random = Random(f"{seed}/knobs")
         system = registry.create_system(self.system)
-        knobs = system.draw_random_settings(random)
+        if self.is_quick:
+            knobs: Mapping[str, str] = draw_quick_settings(random, has_tiny_sizes=True)
+        else:
+            knobs = system.draw_random_settings(random)
         rates = [*workload_of(workload).sweep_rates] or system.search_space.rates or RATES
+        if self.is_quick:
+            rates = [*workload_of(workload).sweep_rates[:1]] or quick.RATES
         fields = msgspec.structs.asdict(self) | {
             "seed": seed,
             "world": SIMULATED_WORLD,
@@ -222,7 +261,7 @@ class SweepPlan(BaseSpec, frozen=True, kw_only=True):
         return msgspec.structs.replace(record, time_limit=self.time_limit or find_default_time_limit(record))
 
 
-def _has_tested_nothing(played: SimulatedRun) -> bool:
+def has_tested_nothing(played: SimulatedRun) -> bool:
     """Return whether a run is `unknown` only because its faults missed, or it has too little evidence."""
     results = played.results
     doubts = {one.checker for one in results.verdicts if one.valid == "unknown"}
@@ -254,6 +293,8 @@ class SeedResult(msgspec.Struct, frozen=True):
     """The English name of `key`."""
     key: str | None = None
     """The key under which a sweep groups the failure (`RunResult.key`)."""
+    place: ViolationPlace | None = None
+    """Where a core has failed."""
 
     @property
     def failure(self) -> str | None:
@@ -286,7 +327,9 @@ def run_seed_with_history(plan: SweepPlan, workload: str, seed: int) -> SeedResu
     began = time.monotonic()
     try:
         if workload in CORES:
-            return SeedResultWithHistory(_run_core(plan, workload, seed), None)
+            size = CORES[workload].batch
+            result = run_core(CoreBatch(workload, seed * size, size, plan.bug))
+            return SeedResultWithHistory(msgspec.structs.replace(result, seed=seed), None)
         with measure_coverage() if plan.coverage else nullcontext(LineCoverage()) as coverage:
             played, plans = plan._simulate_and_count(workload, seed)
     except Exception as error:
@@ -295,13 +338,15 @@ def run_seed_with_history(plan: SweepPlan, workload: str, seed: int) -> SeedResu
         return SeedResultWithHistory(
             _make_crash_result(workload, seed, failure, summary, time.monotonic() - began), None
         )
+    # Dense faults may leave a short run too little evidence. That is no pass, but no fault of the system.
+    shown = None if plan.is_quick and has_tested_nothing(played) else played.shown
     result = SeedResult(
         workload,
         seed,
         played.results.outcome,
-        played.shown,
+        shown,
         played.results.summary,
-        played.scenario if played.shown else None,
+        played.scenario if shown else None,
         played.results.operations,
         count_faults(played) | plans,
         played.seconds,
@@ -313,15 +358,24 @@ def run_seed_with_history(plan: SweepPlan, workload: str, seed: int) -> SeedResu
     return SeedResultWithHistory(result, played)
 
 
-def _run_core(plan: SweepPlan, workload: str, seed: int) -> SeedResult:
+def run_core(batch: CoreBatch) -> SeedResult:
+    """Simulate a batch of a core. The result has the seed that failed, or else the batch's first."""
     began = time.monotonic()
-    failure = simulate_core(workload, seed, plan.bug)
-    summary = f"{CORES[workload].batch} seeds of the core's own simulator broke no rule"
-    passed = SeedResult(workload, seed, "valid", None, summary, None, 0, {}, 0.0, time.monotonic() - began)
+    failure = simulate_core(batch)
+    summary = f"{batch.size} seeds of the core's own simulator broke no rule"
+    seconds = time.monotonic() - began
+    passed = SeedResult(batch.workload, batch.first, "valid", None, summary, None, 0, {}, 0.0, seconds)
     if failure is None:
         return passed
-    shown, key = f"invalid: {failure.rule}", join_key("broken-invariant", failure.rule)
-    return msgspec.structs.replace(passed, outcome="invalid", shown=shown, summary=failure.message, key=key)
+    return msgspec.structs.replace(
+        passed,
+        seed=failure.seed,
+        outcome="invalid",
+        shown=f"invalid: {failure.rule}",
+        summary=failure.message,
+        key=join_key("broken-invariant", failure.rule),
+        place=failure.place,
+    )
 
 
 def make_worker_death_result(workload: str, seed: int, summary: str, seconds: float) -> SeedResult:

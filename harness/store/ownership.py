@@ -51,7 +51,7 @@ RUN_FILES = (
     *("history.jsonl", "history.columns", "protocol.jsonl", "redactions.jsonl", "sightings.json"),
     *("report.html", "issue.md", "adapter.py", "workload.py", "crash.image", "unconfirmed.image"),
     *("script.json", "script.small.json", "scenario.json", "scenario.small.json", "scenario.small.txt"),
-    *(paths.LOGS, "samples.json", "pyvenv.cfg", "__pycache__", ".pytest_cache"),
+    *(paths.LOGS, "samples.json", "violation.json", "pyvenv.cfg", "__pycache__", ".pytest_cache"),
     *("lock", "unfinished", "restored", "nodes", "first-try"),
     *RUN_SCRATCH,
 )

@@ -22,6 +22,7 @@ LOGS = "logs.js"
 PRIVATE = (
     *("nodes", LOGS, "history.jsonl", "history.columns", "calls.json", "protocol.jsonl", "redactions.jsonl"),
     *(
+        "violation.json",
         "adapter.py",
         "workload.py",
         "scenario.json",

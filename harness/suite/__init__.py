@@ -9,3 +9,6 @@ and is then moved, because `--junitxml` writes every property."""
 
 CLUSTERS = "splitbrain_clusters"
 """The attribute of a pytest report that has the properties of the runs from `start_cluster`."""
+
+RUNS = "splitbrain_runs"
+"""The attribute of a pytest report that has each run's name, outcome and summary lines."""

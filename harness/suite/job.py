@@ -25,6 +25,7 @@ from splitbrain.harness.support.import_path import restore_user_pythonpath
 from splitbrain.harness.test import Test
 from splitbrain.harness.workers.pool import Job
 from splitbrain.harness.worlds.catalogue import get_world_traits
+from splitbrain.harness.worlds.sim import Sim
 
 _SYSTEMS_WITH_KNOWN_DEADLINES = ("proconsul", "memory", "maelstrom")
 """Their deadlines follow from their own timers, or from the user's setting `convergence`."""
@@ -36,6 +37,8 @@ class RunJob(Job[Path]):
     record: TestRecord
     options: RunOptions
     is_brief: bool
+    debugs_failure: bool = False
+    """Whether a debugger starts where a simulated node fails."""
 
     def run(self, send_update: Callable[[Path], None]) -> None:
         sys.stdout.reconfigure(line_buffering=True)  # type: ignore[union-attr]
@@ -52,6 +55,7 @@ class RunJob(Job[Path]):
         *,
         began: Callable[[Path], None] = lambda directory: None,
         is_overlapping: bool = False,
+        announces: bool = True,
     ) -> tuple[Path, Results]:
         """Perform the run in this process."""
         record = self.record
@@ -68,12 +72,14 @@ class RunJob(Job[Path]):
             test = replace(test, known_symptoms=frozenset({DIVERGED}))
 
         def review(history: History, results: Results) -> bool:
-            if supervisor.ends_at_failure and results.outcome in store.FAILED:
+            if announces and supervisor.ends_at_failure and results.outcome in store.FAILED:
                 supervisor.announce_failure(record.name, results.summary)
             return gate.review(record, history, results)
 
         destination = execution.Destination(Path(self.options.store), began, review=review)
         run = Run(record, test, resolve.build_world(self.options))
+        if isinstance(run.world, Sim):
+            run.world.debugs_failure = self.debugs_failure
         return execution.run_in_store(run, destination, supervisor)
 
 
@@ -82,8 +88,8 @@ def _has_guessed_deadline(record: TestRecord) -> bool:
     return record.system in registry.SYSTEMS and record.system not in _SYSTEMS_WITH_KNOWN_DEADLINES
 
 
-def preload_modules(job: RunJob) -> None:
-    """Do once what every worker would do before and after its run."""
+def preload_modules(job: RunJob, first_job: object) -> None:
+    """Do once what every worker would do before and after a run like `job`."""
     restore_user_pythonpath()  # the nodes inherit the environment of the hubs' server
     if main_job.has_full_load(job.options):
         from splitbrain.harness.worlds.netns.cluster import start_hub_server

@@ -8,30 +8,34 @@ Rules
 3. No worker outlives the session. If the session ends early, the runs are stopped as by Ctrl-C, and the
    store's index gets their results.
 4. A worker that stalls makes its run `unknown`.
+5. The main job's seeds have a worker on each core, beside the runs. They go on until those are about to end.
 """
 
 from __future__ import annotations
 
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
+from itertools import takewhile
 from pathlib import Path
-from typing import TextIO
+from typing import Any, TextIO
 
+import msgspec
 import pytest
 from rich.console import Console
 from rich.live import Live
 from rich.text import Text
 
 from splitbrain.harness import registry, store
-from splitbrain.harness.options import read_options, resolve
+from splitbrain.harness.options import RunOptions, read_options, resolve
 from splitbrain.harness.store import Results
 from splitbrain.harness.store.run_directory import mark_as_latest
 from splitbrain.harness.suite import main_job
-from splitbrain.harness.suite.job import RunJob, preload_modules
+from splitbrain.harness.suite.job import RunJob
+from splitbrain.harness.suite.seeds import ENOUGH, FAILED, SeedJob, TurnResult, iter_turns
 from splitbrain.harness.workers import capacity
 from splitbrain.harness.workers.local import LocalPool
-from splitbrain.harness.workers.pool import JobGroup, JobResult, Stall
+from splitbrain.harness.workers.pool import JobGroup, JobResult, SomeJob, Stall
 from splitbrain.harness.worlds.catalogue import get_world_traits
 from splitbrain.harness.worlds.guarded import open_guarded_directory
 
@@ -40,13 +44,13 @@ _MAIN_JOB_RUNS_PER_CORE = 3
 """One of its runs takes whatever processor time is left, so the measured load would admit no other."""
 
 
-def create_pool(config: pytest.Config, items: Sequence[pytest.Item]) -> LocalPool | None:
-    """Return the pool for the session's runs, or None if they must run one at a time."""
+def can_overlap(config: pytest.Config, items: Sequence[pytest.Item]) -> bool:
+    """Return whether workers may perform the session's runs."""
     options, suite = read_options(config.option), Path(__file__).resolve().parents[1] / "test_promises.py"
     traits = get_world_traits(options.world)
     is_built_in = options.system in registry.SYSTEMS and ":" not in options.world + (options.workload or "")
     is_attended = options.stop_on_violation or config.option.usepdb or config.option.trace
-    if (
+    return not (
         len(items) < 2
         or sys.platform != "linux"
         or not (is_built_in and all(item.path.resolve() == suite for item in items))
@@ -57,20 +61,23 @@ def create_pool(config: pytest.Config, items: Sequence[pytest.Item]) -> LocalPoo
         or config.option.setuponly
         or options.share
         or resolve.list_occupied_hosts(options)
-    ):
-        return None
+    )
+
+
+def create_pool(options: RunOptions, runs: int, preload: Callable[[Any], None] | None) -> LocalPool | None:
+    """Return the pool for a session's runs, or None if the machine has room for only one at a time."""
     per_core = _MAIN_JOB_RUNS_PER_CORE if main_job.has_full_load(options) else 1
     jobs = capacity.count_parallel_runs(per_core)
     if jobs == 1:
         return None
-    return LocalPool(jobs, most=len(items) if traits.is_local else 0, preload=preload_modules)
+    return LocalPool(jobs, most=runs if get_world_traits(options.world).is_local else 0, preload=preload)
 
 
 class OverlappingRuns:
     """The runs of one session. They start in order, while the session waits for one of them."""
 
-    def __init__(self, pool: LocalPool, jobs: Sequence[RunJob]) -> None:
-        self._pool, self._group = pool, JobGroup[RunJob](pool)
+    def __init__(self, pool: LocalPool, jobs: Sequence[RunJob], seeds: SeedJob | None = None) -> None:
+        self._pool, self._group = pool, JobGroup[Any](pool)
         self._waiting = [*jobs]
         self._ended: list[JobResult[RunJob]] = []
         self._cleanup = ExitStack()
@@ -78,13 +85,25 @@ class OverlappingRuns:
         self._outputs: list[TextIO] = []
         self._last_followed: Path | None = None
         self.is_interrupted = False
+        self._run_count = len(jobs)
+        self._seeds = seeds
+        self._waiting_seeds = self._divide_seeds(seeds) if seeds else []
+        self._ended_seeds: list[JobResult[SeedJob]] = []
+
+    def _divide_seeds(self, seeds: SeedJob) -> list[SeedJob]:
+        workers = capacity.count_parallel_runs()
+        shared = msgspec.structs.replace(seeds, signals=self._directory, workers=workers)
+        return [msgspec.structs.replace(shared, position=position) for position in range(workers)]
+
+    def _list_running(self, kind: type[SomeJob]) -> list[JobResult[SomeJob]]:
+        return [one for one in self._group.running.values() if isinstance(one.job, kind)]
 
     def has_started(self, name: str) -> bool:
-        return any(one.job.record.name == name for one in (*self._group.running.values(), *self._ended))
+        return any(one.job.record.name == name for one in (*self._list_running(RunJob), *self._ended))
 
     def has_runs(self) -> bool:
         """Return whether a run has started that the session has yet to follow."""
-        return bool(self._group.running or self._ended)
+        return bool(self._list_running(RunJob) or self._ended)
 
     def follow(self, name: str, terminal: TextIO) -> tuple[Path, Results] | None:
         """Copy the workers' output to `terminal` until this run ends, and return its directory and results.
@@ -93,25 +112,57 @@ class OverlappingRuns:
         without results, raise StoreError, because a repetition could hide a violation. Raises
         KeyboardInterrupt if Ctrl-C ended it without results.
         """
+        self._show_output_while(lambda: self._is_pending(name), terminal)
+        ended = next((one for one in self._ended if one.job.record.name == name), None)
+        self._ended = [one for one in self._ended if one is not ended]
+        self._last_followed = ended.updates[-1] if ended and ended.updates else None
+        return self._read_results(ended)
+
+    def follow_seeds(self, terminal: TextIO) -> list[TurnResult]:
+        """Copy the workers' output to `terminal` until the seeds have ended, and return their results."""
+        self._show_output_while(lambda: bool(self._waiting_seeds or self._list_running(SeedJob)), terminal)
+        results: list[TurnResult] = [result for one in self._ended_seeds for result in one.updates]
+        self._last_followed = next((one.failed_run for one in results if one.failed_run), None)
+        return results
+
+    def explain_missing_turns(self, depth: str) -> str | None:
+        """Return why a depth lacks some of its required turns, if it does.
+
+        Fails the test if a worker died.
+        """
+        assert self._seeds is not None
+        if not self.is_interrupted and (deaths := [one.death for one in self._ended_seeds if one.death]):
+            pytest.fail(f"unknown: a worker of the seeds has ended early: {deaths[0]}", pytrace=False)
+        taken = {result.turn for one in self._ended_seeds for result in one.updates}
+        required = takewhile(lambda turn: turn.is_required, iter_turns([depth], self._seeds.first))
+        if taken.issuperset(required):
+            return None
+        return "interrupted" if self.is_interrupted else "stopped, because another seed had failed"
+
+    def _show_output_while(self, is_pending: Callable[[], bool], terminal: TextIO) -> None:
         console = Console(file=terminal, highlight=False)
         with ExitStack() as stack:
             status = Live(console=console, auto_refresh=False, transient=True, redirect_stdout=False)
             if console.is_terminal:
                 stack.enter_context(status)
-            while self._is_pending(name):
+            while is_pending():
                 try:
                     self._start_runs()
-                    self._ended += self._group.wait(_POLL_SECONDS)
+                    self._collect(_POLL_SECONDS)
                     for output in self._outputs:
                         console.out(output.read(), end="")
                     if console.is_terminal:
                         status.update(self._render_status(), refresh=True)
                 except KeyboardInterrupt:
                     self._interrupt()
-        ended = next((one for one in self._ended if one.job.record.name == name), None)
-        self._ended = [one for one in self._ended if one is not ended]
-        self._last_followed = ended.updates[-1] if ended and ended.updates else None
-        return self._read_results(ended)
+
+    def _collect(self, seconds: float | None = None) -> None:
+        for ended in self._group.wait(seconds):
+            (self._ended if isinstance(ended.job, RunJob) else self._ended_seeds).append(ended)
+        # Among many runs that end together, the last one's check takes as long as the seeds under way.
+        are_runs_ending = not self._waiting and len(self._list_running(RunJob)) <= self._run_count // 4
+        if self._seeds is not None and are_runs_ending:
+            (self._directory / ENOUGH).touch()
 
     def close(self) -> None:
         """Stop the runs that have not ended, and wait until they have healed their faults."""
@@ -120,7 +171,7 @@ class OverlappingRuns:
                 if not self.is_interrupted:
                     self._interrupt()
                 while self._group.running:
-                    self._ended += self._group.wait()
+                    self._collect()
             finally:
                 self._group.close()
             if self._ended and self._last_followed:  # as after -x, the session has ended at that run
@@ -135,23 +186,32 @@ class OverlappingRuns:
                 index.update_or_print_error(root, sys.stderr)
 
     def _is_pending(self, name: str) -> bool:
-        jobs = (*self._waiting, *(one.job for one in self._group.running.values()))
+        jobs = (*self._waiting, *(one.job for one in self._list_running(RunJob)))
         return any(job.record.name == name for job in jobs)
 
     def _start_runs(self) -> None:
-        while self._waiting and len(self._group.running) < self._pool.get_concurrency_limit():
-            job, output = self._waiting.pop(0), self._directory / str(len(self._outputs))
+        while self._waiting_seeds:
+            self._start(self._waiting_seeds.pop())
+        while self._waiting and len(self._list_running(RunJob)) < self._pool.get_concurrency_limit():
             with suppress(OSError):  # the session then performs the run itself
-                self._outputs.append(self._cleanup.enter_context(output.open("w+", errors="replace")))
-                self._group.start(job, output)
+                self._start(self._waiting.pop(0))
+
+    def _start(self, job: RunJob | SeedJob) -> None:
+        output = self._directory / str(len(self._outputs))
+        self._outputs.append(self._cleanup.enter_context(output.open("w+", errors="replace")))
+        self._group.start(job, output)
 
     def _render_status(self) -> Text:
-        names = (one.job.record.name for one in self._group.running.values())
-        lines = (f"{name}: {at}" for name, at in zip(names, self._pool.list_activities(), strict=False))
+        activities = zip(self._group.running.values(), self._pool.list_activities(), strict=False)
+        lines = [f"{one.job.record.name}: {at}" for one, at in activities if isinstance(one.job, RunJob)]
+        if running := self._list_running(SeedJob):
+            seeds = sum(result.seeds for one in (*running, *self._ended_seeds) for result in one.updates)
+            lines.append(f"simulated: {seeds:,} seeds so far")
         return Text("\n".join(lines), no_wrap=True, overflow="ellipsis")
 
     def _interrupt(self) -> None:
-        self.is_interrupted, self._waiting = True, []
+        self.is_interrupted, self._waiting, self._waiting_seeds = True, [], []
+        (self._directory / FAILED).touch()  # a simulation can take Ctrl-C for the end of one seed
         for worker in self._group.running:
             worker.interrupt()
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import shlex
 import sys
 from collections.abc import Sequence
-from contextlib import redirect_stdout, suppress
+from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TextIO, cast
+from typing import TYPE_CHECKING, Any
 
 import pytest
 from msgspec.structs import replace
@@ -25,7 +25,8 @@ from splitbrain.harness.store.coverage import format_coverage_lines, format_hint
 from splitbrain.harness.store.fallback import format_fallback_notices
 from splitbrain.harness.store.redaction import list_option_secrets
 from splitbrain.harness.store.signatures import find_own_title
-from splitbrain.harness.suite import BRIEF, DIRECTORY
+from splitbrain.harness.suite import BRIEF, DIRECTORY, repeats
+from splitbrain.harness.suite.capture import show_output
 from splitbrain.harness.suite.gate import describe_standings, read_gate_or_exit
 from splitbrain.harness.suite.starts import record_start, skip_if_start_has_failed
 from splitbrain.harness.support.secrecy import note_secrets
@@ -50,22 +51,6 @@ _NOTABLE_OUTAGE_SECONDS = 5.0
 """A shorter outage is an ordinary failover, which only `-v` shows."""
 
 
-class _OnNewLine:
-    """A stream that ends pytest's line of dots before its first text, and leaves it alone if none comes."""
-
-    def __init__(self, stream: TextIO) -> None:
-        self._stream, self._start = stream, "\n"
-
-    def write(self, text: str) -> int:
-        if text:
-            start, self._start = self._start, ""
-            self._stream.write(start + text)
-        return len(text)
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._stream, name)
-
-
 class PromiseTestRun:
     """The value of the `splitbrain_promise` fixture: one run, which `run()` performs and checks."""
 
@@ -78,6 +63,7 @@ class PromiseTestRun:
     ) -> None:
         self._overlap = overlap
         """The session's runs, if workers perform them."""
+        self._item = item
         self._session, self._config = item.session, item.config
         self._properties = item.user_properties
         """The test's user properties. pytest-xdist sends them to the controller with the report."""
@@ -119,6 +105,7 @@ class PromiseTestRun:
             pytest.xfail(make_lines_printable(results.summary))
         if results.outcome not in store.KEPT:
             kept = read_gate_or_exit(self._config, self._record.system).kept
+            repeats.skip_pytests_debugger(self._item, self._record, results)
             pytest.fail(explain_failure(self._record, directory, results, kept), pytrace=False)
 
     def _stop_after_started_runs(self) -> None:
@@ -139,10 +126,7 @@ class PromiseTestRun:
         from splitbrain.harness.reading import index
 
         gate = read_gate_or_exit(self._config, self._record.system)
-        capture: Any = self._config.pluginmanager.getplugin("capturemanager")
-        with capture.global_and_fixture_disabled(), redirect_stdout(cast("TextIO", _OnNewLine(sys.stdout))):
-            # Release stdin too: a cluster that is kept for inspection waits for Enter.
-            capture.suspend_global_capture(in_=True)
+        with show_output(self._config):
             # A worker hides the secrets in its own output, and this process must hide them in pytest's.
             note_secrets(list_option_secrets(self._test.options) if self._overlap else ())
             try:
@@ -165,7 +149,8 @@ class PromiseTestRun:
     def _run_in_store(self, record: TestRecord, test: Test, gate: Gate) -> tuple[Path, Results]:
         from splitbrain.harness.suite.job import RunJob
 
-        job = RunJob(record, read_options(self._config.option), self._config.option.verbose < 1)
+        given = self._config.option
+        job = RunJob(record, read_options(given), given.verbose < 1, given.usepdb)
         return job.perform(test, gate)
 
     def _look_past_open_failure(self, directory: Path, results: Results, gate: Gate) -> tuple[Path, Results]:
@@ -250,6 +235,8 @@ def _build_brief(directory: Path, results: Results, lines: list[str], account_le
     """
     from splitbrain.harness.reading.report import downtime, overview, run_files
     from splitbrain.harness.reading.report.formatting import build_headline
+    from splitbrain.harness.suite.causes import describe_cause
+    from splitbrain.harness.suite.tested import describe_what_was_tested
 
     is_notable = downtime.measure_longest_outage(results) >= _NOTABLE_OUTAGE_SECONDS
     needs_reason = results.outcome != "valid" or not results.operations  # a scripted test's are in it
@@ -267,6 +254,7 @@ def _build_brief(directory: Path, results: Results, lines: list[str], account_le
         faults = overview.build_overview(run_files.load(directory), ()).count_faults()
     headline, _, why = build_headline(results)
     reason = headline if results.outcome in store.FAILED else (why or results.summary).partition("\n")[0]
+    is_proconsul = (record := _read_record(directory)) is not None and record.system == "proconsul"
     place = directory.relative_to(Path.cwd()) if directory.is_relative_to(Path.cwd()) else directory
     return {
         "details": details,
@@ -274,6 +262,8 @@ def _build_brief(directory: Path, results: Results, lines: list[str], account_le
         "reason": make_printable(f"{reason.removesuffix('.')}."),
         "report": make_printable(str(_find_report_path(place))),
         "store": str(place.parents[1]),
+        "tested": describe_what_was_tested(directory, results) if is_proconsul else "",
+        "cause": None if results.counted_outcome in store.KEPT else describe_cause(directory, results),
     }
 
 
@@ -324,6 +314,8 @@ def explain_failure(
     )
     lines += story or ([] if stored is None else ["", f"promise: {stored.promise}"])
     for verdict in (one for one in results.verdicts if one.valid != "valid"):
+        if story and verdict.valid == "unknown":  # the failure explains it, and the report has it
+            continue
         summary = remove_quoted_evidence(verdict.summary, [verdict])
         if verdict.outcome == "liveness" and f"Seen: {summary}" in story:
             continue

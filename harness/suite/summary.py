@@ -1,8 +1,8 @@
 """Prints the runs of a pytest session, and its outcome. Under pytest-xdist, only the reports know them."""
 
+import re
 import shutil
 import sys
-import textwrap
 from pathlib import Path
 from typing import Any
 
@@ -11,12 +11,13 @@ import pytest
 from splitbrain.harness.options import read_options
 from splitbrain.harness.reading.report.formatting import KNOWN_FAILURE, OUTCOME_NAMES
 from splitbrain.harness.store import FAILED, KEPT, location, ownership
-from splitbrain.harness.suite import BRIEF, CLUSTERS, main_job
+from splitbrain.harness.suite import BRIEF, CLUSTERS, RUNS, main_job
+from splitbrain.harness.suite.causes import iter_cause_lines
 from splitbrain.harness.suite.run import FALLBACK, OUTCOME
 from splitbrain.harness.support.terminal import indent_line, make_printable
 
 _COLOURS = {"valid": "green", "allowed": "cyan", "open": "cyan", "unknown": "yellow"}
-_ROW_LENGTH = 98
+_CLAUSE_END = re.compile(r"[.:] | \(|\.$")
 
 
 def shorten_failures(terminal: Any) -> None:
@@ -27,12 +28,30 @@ def shorten_failures(terminal: Any) -> None:
             crash.message = crash.message.partition("\n")[0]
 
 
-def _fit_row(line: str) -> str:
-    """Shorten a line to one row, if possible at the end of a sentence. The report has all of it."""
-    if len(line) <= _ROW_LENGTH:
-        return line
-    start = textwrap.shorten(line, _ROW_LENGTH - 2, placeholder="")
-    return f"{start[: start.rfind('. ') + 1] or start} …"
+def hide_pytests_failures(terminal: Any) -> None:
+    """Leave the failures to `write_summary`, if it prints their causes. JUnit keeps each whole message."""
+    failed = terminal.getreports("failed")
+    if failed and all(hasattr(report, BRIEF) for report in failed) and _is_condensed(terminal):
+        if not terminal.getreports("error"):
+            terminal.config.option.tbstyle = "no"
+        terminal.reportchars = terminal.reportchars.replace("f", "")
+
+
+def _is_condensed(terminal: Any) -> bool:
+    """Return whether the failed runs are many enough to be grouped by their causes."""
+    reports = terminal.getreports("failed")
+    causes = [brief.get("cause") for report in reports for brief in getattr(report, BRIEF, ())]
+    keys = [cause["key"] for cause in causes if cause]
+    is_generated = all("::test_promise[" in report.nodeid for report in reports)
+    if terminal.verbosity >= 1 or not (keys and is_generated):
+        return False
+    return main_job.has_seeds(read_options(terminal.config.option)) or len({*keys}) < len(keys)
+
+
+def _shorten_promise(line: str) -> str:
+    """Return the first clause of a promise. The report has all of it."""
+    label, _, promise = line.partition(": ")
+    return f"{label}: {_CLAUSE_END.split(promise)[0]}." if promise else line
 
 
 def write_summary(terminal: Any, exit_code: int) -> None:
@@ -42,7 +61,9 @@ def write_summary(terminal: Any, exit_code: int) -> None:
     reports = (report for some in terminal.stats.values() for report in some)
     for report in (one for one in reports if getattr(one, "when", None) == "teardown"):
         clusters = getattr(report, CLUSTERS, ())
-        properties += [*(report.user_properties if hasattr(report, BRIEF) else ()), *clusters]
+        own_runs = [(OUTCOME, run) for run in getattr(report, RUNS, ())]
+        fallbacks = [pair for pair in report.user_properties if pair[0] == FALLBACK and own_runs]
+        properties += [*own_runs, *fallbacks, *clusters]
         own = [*getattr(report, BRIEF, ()), *(value for name, value in clusters if name == BRIEF)]
         briefs += [{**brief, "is expected": report.nodeid in expected} for brief in own]
     runs = [value for name, value in properties if name == OUTCOME]
@@ -58,14 +79,19 @@ def write_summary(terminal: Any, exit_code: int) -> None:
     width = max(len(name) for name, *_ in [*runs, *skipped])
     columns = shutil.get_terminal_size().columns if sys.stdout.isatty() else None
     must_fit_screen = len(runs) > 3 and main_job.is_main_job(read_options(terminal.config.option))
+    is_condensed = _is_condensed(terminal)
     ordered = [*zip(runs, briefs, strict=True)]
     if exit_code == pytest.ExitCode.INTERRUPTED:  # the worst comes last, where the user is looking
         ordered.sort(key=lambda pair: (pair[0][1] in FAILED, pair[0][1] not in KEPT))
     for (name, outcome, (totals, *lines)), brief in ordered:
         if terminal.verbosity < 1:
-            lines = [*(line for line in lines if line not in brief["details"]), brief["faults"]]
-            if must_fit_screen and outcome == "valid":
-                lines = [_fit_row(lines[0]), *lines[1:-1], _fit_row(lines[-1])]
+            lines = [line for line in lines if line not in brief["details"]]
+            if must_fit_screen and outcome == "valid" and brief.get("tested"):
+                lines = [_shorten_promise(lines[0]), *lines[1:], brief["tested"]]
+            elif brief["faults"]:
+                lines.append(brief["faults"])
+        if is_condensed:
+            lines = []
         terminal.write(f"{name:<{width}}  ")
         terminal.write(OUTCOME_NAMES.get(outcome, KNOWN_FAILURE), **{_COLOURS.get(outcome, "red"): True})
         terminal.write_line(f"  {brief['report'] if terminal.verbosity < 1 else totals}")
@@ -73,6 +99,9 @@ def write_summary(terminal: Any, exit_code: int) -> None:
             terminal.write_line(indent_line(line, columns))
     for name, reason in skipped:
         terminal.write_line(f"{name:<{width}}  {reason}", yellow=True)
+    if is_condensed:
+        for line in iter_cause_lines([brief["cause"] for brief in briefs if brief.get("cause")]):
+            terminal.write_line(line, red=line.startswith("FAILED"), bold=line.startswith("FAILED"))
     for notice in dict.fromkeys(value for name, value in properties if name == FALLBACK):
         terminal.write_line(notice, yellow=True, bold=True)
     for root in dict.fromkeys(Path(brief["store"]) for brief in briefs if brief["store"]):

@@ -21,11 +21,17 @@ class _Progress:
     """The reasons of one set-up. Two texts are the same if only their numbers and IDs differ."""
 
     def __init__(
-        self, tell: Callable[[str], None], list_errors: Callable[[], Iterable[str]], now: Callable[[], float]
+        self,
+        tell: Callable[[str], None],
+        list_errors: Callable[[], Iterable[str]],
+        now: Callable[[], float],
+        name: str,
     ) -> None:
+        self._prefix = f"{name} is " if name else ""
         self.tell = tell
         self._list_errors = list_errors
         self._now = now
+        self._began = now()
         self._reason = ""
         self._is_stuck = False
         self._first_seen: dict[str, float] = {}
@@ -40,8 +46,9 @@ class _Progress:
         errors = {_mask(error): error for error in self._list_errors()} if self._is_stuck else {}
         new = [f"  {error[:_LENGTH_MAX]}" for key, error in errors.items() if key not in self._shown_errors]
         self._shown_errors.update(errors)
-        if new or _mask(self._reason) != self._just_shown:
-            self.tell(text := "\n".join([f"still setting up: {self._reason}", *new]))
+        is_late = self._now() - self._began >= PROGRESS_SECONDS
+        if new or (is_late and _mask(self._reason) != self._just_shown):
+            self.tell(text := "\n".join([f"{self._prefix}still setting up: {self._reason}", *new]))
             if (forward := _forward.get()) is not None:
                 forward(text)
             self._just_shown = _mask(self._reason)
@@ -81,13 +88,13 @@ def forward_waiting(forward: Callable[[str], None]) -> Iterator[None]:
 
 @contextmanager
 def show_waiting(
-    tell: Callable[[str], None], list_errors: Callable[[], Iterable[str]] = tuple
+    tell: Callable[[str], None], list_errors: Callable[[], Iterable[str]] = tuple, name: str = ""
 ) -> Iterator[None]:
     """Pass the latest reason to `tell` at intervals. `list_errors` returns the nodes' latest errors."""
     import asyncio  # clients import this package on hosts, where start-up time counts
 
     loop = asyncio.get_running_loop()
-    progress = _Progress(tell, list_errors, loop.time)
+    progress = _Progress(tell, list_errors, loop.time, name)
     timer: asyncio.TimerHandle
 
     def tick() -> None:

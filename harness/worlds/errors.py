@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from typing import Any
+
 SLOW_START = "slow-start"
 """The code of a `SetupError` for a node that runs, but did not become ready in time."""
 
@@ -31,6 +34,8 @@ class InvariantReport(str):
 
     invariant: str
     node: str | None
+    place: Mapping[str, Any] | None = None
+    """The fields of a `harness.store.violation.ViolationPlace`, if the program's checker knows them."""
 
     def __new__(cls, text: str, invariant: str = "", node: str | None = None) -> InvariantReport:
         report = super().__new__(cls, text)

@@ -11,6 +11,7 @@ Rules
 
 from __future__ import annotations
 
+import logging
 from collections import defaultdict, deque
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -42,6 +43,8 @@ ENTRIES_SHOWN = 12
 """The number of entries shown from the end of a server's log."""
 
 Step = dict[str, Any]
+
+log = logging.getLogger("raft")
 
 
 class StepRecorder:
@@ -108,16 +111,16 @@ class StepRecorder:
 
     def record_raft_state(self, core: Raft, node: str) -> None:
         """Record a server's current role, term, vote and log."""
-        log = core.log
-        first = max(log.base_index, log.last_index - ENTRIES_SHOWN) + 1
+        entries = core.log
+        first = max(entries.base_index, entries.last_index - ENTRIES_SHOWN) + 1
         self._add_step(
             node,
             role=core.role.value,
             term=core.term,
             vote=core.vote or "",
             leader=core.leader or "",
-            last=log.last_index,
-            terms=[log.term_at(index) for index in range(first, log.last_index + 1)],
+            last=entries.last_index,
+            terms=[entries.term_at(index) for index in range(first, entries.last_index + 1)],
             commit=core.commit_index,
         )
 
@@ -257,6 +260,7 @@ class _TracedRaft(InvariantCheckingRaftMixin):
 
     def receive(self, message: Message, now_ns: int) -> None:
         self._steps.record_received_message(message)
+        log.debug("received %s", message)
         super().receive(message, now_ns)
 
     def take_effects(self) -> Effects:
@@ -275,10 +279,10 @@ class _TracedRaft(InvariantCheckingRaftMixin):
     def _record_state_if_changed(self) -> None:
         """Record the server's state if it has changed. Call this before recording the messages that result
         from the change, so that the trace is in causal order."""
-        log = self.log
-        shown = self.role, self.term, self.vote, self.leader, self.commit_index, log.last_index, log.rewrites
-        if shown != self._shown:
+        state = self.role.value, self.term, self.vote, self.leader, self.commit_index, self.log.last_index
+        if (shown := (*state, self.log.rewrites)) != self._shown:
             self._shown = shown
+            log.debug("%s in term %d, vote %s, leader %s, committed up to %d of %d", *state)
             self._steps.record_raft_state(self, self._node)
 
 

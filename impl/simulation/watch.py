@@ -7,6 +7,7 @@ every agent that starts or stops, and calls `check_invariants_after_step` after 
 
 from __future__ import annotations
 
+import json
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
@@ -17,8 +18,10 @@ from splitbrain.impl.config import NODE_ID_FILE
 from splitbrain.impl.gossip import Gossip
 from splitbrain.impl.raft import Raft
 from splitbrain.impl.server import bootstrap, member_file, recovery
+from splitbrain.impl.simulation.changes import ChangeLog
 from splitbrain.impl.simulation.effects import WriteObserver, WriteTrackerLike
 from splitbrain.impl.simulation.gossip.invariants import GossipInvariants
+from splitbrain.impl.simulation.places import Violation, describe_place
 from splitbrain.impl.simulation.raft.invariants import RaftInvariants
 from splitbrain.impl.simulation.shell.invariants import (
     AgentRunnerLike,
@@ -42,6 +45,8 @@ class InvariantViolated(Exception):
         self.invariant = invariant
         self.node = node
         """The first node that the violation is about, if it is about any."""
+        self.place: Mapping[str, Any] | None = None
+        """Where it broke (`impl.simulation.places`)."""
 
 
 class ClusterInvariantChecker:
@@ -60,6 +65,7 @@ class ClusterInvariantChecker:
         self._nodes: dict[str, str] = {}
         """Maps Raft server ids to node names."""
         self._steps: StepRecorder | None = None
+        self._changes: ChangeLog | None = None
         self._effects: WriteObserver | None = None
 
     @property
@@ -70,6 +76,7 @@ class ClusterInvariantChecker:
     def start_trace(self, now: Callable[[], float]) -> None:
         """Start recording a protocol trace for `get_trace`. `now` returns the simulated time in seconds."""
         self._steps = StepRecorder(now)
+        self._changes = ChangeLog(now)
 
     def get_trace(self) -> Sequence[Mapping[str, Any]]:
         """Return the recorded trace of the Raft and gossip protocols, as one mapping per step.
@@ -108,6 +115,9 @@ class ClusterInvariantChecker:
         if program.config.node_id:
             program.make = partial(make, gossip=self._gossip.instrument_core_class(gossip))
             return
+        if self._changes is not None:
+            raft = self._changes.instrument(raft)
+            gossip = self._changes.instrument(gossip)
         raft, gossip = (
             self._raft[datacenter].instrument_core_class(raft),
             self._gossip.instrument_core_class(gossip),
@@ -139,7 +149,7 @@ class ClusterInvariantChecker:
     def check_invariants_after_step(self, node: str) -> None:
         """Raise InvariantViolated if any invariant has been violated. Call this after each step of an
         agent."""
-        violation: Exception | None = self._gossip.violation
+        violation: Violation | None = self._gossip.violation
         for raft in self._raft.values():
             if violation is None:
                 violation = raft.violation
@@ -147,16 +157,28 @@ class ClusterInvariantChecker:
             self._shell.check_obligations(node)
             violation = self._shell.violation
         if violation is not None:
-            text = str(violation)
-            for name, program in self._programs.items():
-                if program.agent is not None:
-                    self._nodes[program.agent.config.node_id] = name
+            raise self._explain(violation, node).with_traceback(violation.agent_traceback) from violation
+
+    def _explain(self, violation: Violation, node: str) -> InvariantViolated:
+        """Return the error for a violation that a step of `node` has shown, with names in place of ids."""
+        for name, program in self._programs.items():
+            if program.agent is not None:
+                self._nodes[program.agent.config.node_id] = name
+
+        def name_nodes(text: str) -> str:
             for server, name in self._nodes.items():
                 text = text.replace(server, name)
-            subjects = (*getattr(violation, "servers", ()), getattr(violation, "observer", ""))
-            names = (self._nodes.get(one, one).partition(".")[0] for one in subjects)  # NODE.DC on the WAN
-            subject = next((name for name in names if name in self._programs), None)
-            raise InvariantViolated(text, getattr(violation, "name", None), subject) from violation
+            return text
+
+        subjects = [*getattr(violation, "servers", ()), getattr(violation, "observer", "")]
+        names = [self._nodes.get(one, one).partition(".")[0] for one in subjects]  # NODE.DC on the WAN
+        subject = next((name for name in names if name in self._programs), None)
+        error = InvariantViolated(name_nodes(str(violation)), violation.name, subject)
+        subjects += [server for server, name in self._nodes.items() if name in names]
+        changes = [] if self._changes is None else self._changes.describe_causes(violation, subjects)
+        entry = "".join(raft.describe_entry_of(violation) for raft in self._raft.values() if raft.violation)
+        error.place = json.loads(name_nodes(json.dumps(describe_place(violation, node, changes, entry))))
+        return error
 
     def classify_records(self, node: str, file: str, data: bytes) -> frozenset[str]:
         """Return the kinds of records in `data`, which `node` is writing to `file`. The simulator uses them

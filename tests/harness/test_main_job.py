@@ -26,10 +26,12 @@ def build_records(*words):
 def test_local_runs_get_the_full_load_and_their_commands_repeat_them():
     records = build_records("--world=netns")
     assert [record.name for record in records.values()] == [f"{name}-partition" for name in records]
-    assert records["register"].peak_rate > 1000
+    assert records["register"].rate >= 1000
     assert [name for name, record in records.items() if record.reads == "default"] == ["session"]
     cuts = ",".join(record.nemesis for record in records.values())
-    assert all(f"partition:{cut}" in cuts for cut in ("one-way", "bridge", "majorities-ring"))
+    assert all(
+        f"partition:{cut}" in cuts for cut in ("succession", "leader-one-way", "leader-partial", "bridge")
+    )
     for name, record in records.items():
         again = parse_run_options([word for word in record.command if word.startswith("--")])
         spec = resolve.build_spec(again, name, again.nemesis)
@@ -59,10 +61,37 @@ def test_the_users_options_win():
 
 def test_the_users_settings_join_those_of_the_job():
     extra = build_records("--world=netns", "--setting=log_level=debug")["session"].extra
-    assert extra.keys() == {"performance", "log_level"}
-    assert build_records("--world=netns", "--setting=performance={}")["session"].extra == {
-        "performance": "{}"
-    }
+    assert extra.keys() >= {"raft_snapshot_threshold", "log_level"}
+    extra = build_records("--world=netns", "--setting=raft_trailing_logs=7")["session"].extra
+    assert extra["raft_trailing_logs"] == "7"
+
+
+def test_the_seed_draws_settings_under_which_snapshots_come_within_seconds():
+    drawn = [build_records("--world=netns", f"--seed={seed}")["set"].extra for seed in range(4)]
+    assert len({str(extra) for extra in drawn}) > 1
+    assert all(int(extra["raft_snapshot_threshold"]) <= 20 for extra in drawn)
+    assert all(extra["raft_snapshot_interval"] == "1s" for extra in drawn)
+
+
+def test_another_program_gets_no_drawn_settings():
+    assert build_records("--world=netns", "--agent=consul")["set"].extra == {}
+
+
+@pytest.mark.parametrize(
+    ("words", "tests"),
+    [
+        ("--nemesis=partition", "agents raft-core gossip-core register set append session gossip"),
+        ("--nemesis=kill:leader", "agents raft-core gossip-core register set gossip"),
+        ("--nemesis=partition --world=docker", "register set append session gossip"),
+        ("--nemesis=kill --hosts=hosts", "register set gossip"),
+        ("--nemesis=kill --agent=consul", "register set gossip"),
+        ("--nemesis=partition --workload=set", ""),
+        ("--nemesis=partition --system=etcd", ""),
+        ("--nemesis=none", ""),
+    ],
+)
+def test_a_user_who_names_a_workload_or_a_world_gets_only_that(words, tests):
+    assert main_job.list_tests(parse_run_options(words.split())) == tests.split()
 
 
 @pytest.mark.parametrize(("peak", "at_first"), [(50, range(250, 350)), (0.01, range(20, 40))])
@@ -78,7 +107,8 @@ def test_a_control_begins_with_the_peak_that_followed_the_heal(peak, at_first):
 
 
 def test_a_script_has_the_peak_rate_throughout(tmp_path):
-    script, _ = extract_script(build_records("--world=netns")["append"], History([]), "lost-write", tmp_path)
+    record = build_records("--world=netns", "--peak-rate=300")["append"]
+    script, _ = extract_script(record, History([]), "lost-write", tmp_path)
     assert script.rate == 300
 
 

@@ -10,12 +10,12 @@ import pytest
 
 from splitbrain import ROOT
 from splitbrain.harness import store
-from splitbrain.harness.options import resolve
+from splitbrain.harness.options import read_options, resolve
 from splitbrain.harness.options.parsing import parse_options, parse_run_options
 from splitbrain.harness.store import StoreError
 from splitbrain.harness.suite import overlap
 from splitbrain.harness.suite.job import RunJob
-from splitbrain.harness.suite.overlap import OverlappingRuns, create_pool
+from splitbrain.harness.suite.overlap import OverlappingRuns, can_overlap, create_pool
 from splitbrain.harness.workers.local import LocalPool
 from splitbrain.harness.workers.pool import JobResult
 
@@ -86,8 +86,8 @@ def test_the_options_decide_how_many_runs_overlap_on_two_cores(monkeypatch, word
     option = parse_options(words.split())
     vars(option).update({"usepdb": False, "trace": False, "setuponly": False, **flags})
     items = [SimpleNamespace(path=ROOT / "harness" / "test_promises.py")] * 2
-    pool = create_pool(SimpleNamespace(option=option), items)
-    assert (pool and pool.least) == jobs
+    may_overlap = can_overlap(SimpleNamespace(option=option), items)
+    assert (create_pool(read_options(option), 2, None).least if may_overlap else None) == jobs
 
 
 def test_the_latest_run_is_the_one_at_which_the_session_has_stopped(tmp_path):

@@ -50,6 +50,7 @@ from typing import Any, NamedTuple
 from splitbrain.harness import assembly, limits, registry
 from splitbrain.harness.campaigns.night.simulated_order import (
     MIXTURE,
+    QUICK_NEMESES,
     ROW_SEEDS,
     build_sweep_plan,
     deal_seeds,
@@ -79,6 +80,7 @@ from splitbrain.harness.reading.index import claims
 from splitbrain.harness.records.spec import PROJECT_FIELDS, Spec
 from splitbrain.harness.records.system_files import is_system_file
 from splitbrain.harness.registry import UnknownName
+from splitbrain.harness.simulation import quick
 from splitbrain.harness.simulation.cores import CORES
 from splitbrain.harness.simulation.seeds import SweepPlan
 from splitbrain.harness.simulation.topologies import DRAWABLE_FIELDS
@@ -226,6 +228,7 @@ def list_order_rows(overrides: Sequence[str], seed: int) -> list[EntryRecord]:
         if options.system != claims.SYSTEM or has_nemesis or not get_world_traits(options.world).is_simulated:
             return []
         swept = [*_build_entries_from_table({"world": SIMULATED_WORLD}, words, Path(), seed)]
+        swept += _build_quick_entries(swept, words, seed)
     except (PlanError, WrongOption, UnknownName):  # the plan's tables report it
         return []
     cores = [_describe_entry(options, name, seed) for name in CORES if options.workload == "all"]
@@ -239,6 +242,17 @@ def list_order_rows(overrides: Sequence[str], seed: int) -> list[EntryRecord]:
         ]
     except ValueError as error:
         raise PlanError(str(error)) from error
+
+
+def _build_quick_entries(swept: Sequence[EntryRecord], words: Sequence[str], seed: int) -> list[EntryRecord]:
+    """Return the entries of quick seeds for those of the swept workloads that have some."""
+    names = [one.workload for one in swept if one.workload in quick.WORKLOADS and one.state == "planned"]
+    entries: list[EntryRecord] = []
+    if names:
+        for nemesis in QUICK_NEMESES:
+            own = [*words, f"--nemesis={nemesis}", f"--workload={','.join(names)}"]
+            entries += _build_entries_from_table({"world": SIMULATED_WORLD}, own, Path(), seed)
+    return entries
 
 
 def iter_order(rows: Sequence[EntryRecord]) -> Iterator[tuple[SweepPlan, int]]:

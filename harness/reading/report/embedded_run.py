@@ -31,6 +31,7 @@ from splitbrain.harness.store import (
     repeats,
     samples,
     setup_record,
+    violation,
 )
 from splitbrain.harness.store.public_files import PublicFiles
 from splitbrain.harness.store.upgrade import upgrade
@@ -45,6 +46,7 @@ FILES = (
     protocol_trace.FILE,
     calls.FILE,
     samples.FILE,
+    violation.VIOLATION_FILE,
     setup_record.FILE,
     repeats.FILE,
     SIGHTINGS,

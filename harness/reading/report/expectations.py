@@ -41,8 +41,11 @@ def describe_load(test: TestRecord, results: Results, history: History | None = 
     )
 
 
-def describe_expectation(test: TestRecord | None, results: Results) -> str:
-    """Return the promise that the failure broke. A crash or an outage breaks none of the workload's."""
+def describe_expectation(test: TestRecord | None, results: Results, rule: str = "") -> str:
+    """Return the promise that the failure broke. A crash or an outage breaks none of the workload's.
+
+    `rule` is the program's own statement of a broken invariant.
+    """
     if results.outcome == "crashed":
         return "A node that has been started keeps running until it is stopped."
     if results.outcome == "no liveness":
@@ -73,5 +76,7 @@ def describe_expectation(test: TestRecord | None, results: Results) -> str:
     if not broken and any(one.code == "log-pattern" for one in results.problems):
         return "No node logs a line that the test forbids."
     if not broken and (rules := [one.detail for one in results.problems if one.code == "invariant"]):
-        return f"The invariant “{rules[0]}” holds after every step. {RULES.get(rules[0] or '', '')}".rstrip()
+        return (
+            f"The invariant “{rules[0]}” holds after every step. {RULES.get(rules[0] or '', rule)}".rstrip()
+        )
     return test.promise if test else ""

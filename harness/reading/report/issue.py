@@ -284,6 +284,8 @@ def _add_proof(text: Document, story: Story, results: Results) -> None:
     first, *rest = dict.fromkeys(_remove_advice(sentence, results) for sentence in story.proof)
     text.add_paragraph(first)
     text.add_paragraph(*rest)
+    if story.place_lines:
+        text.add_code("\n".join(story.place_lines))
     if main := story.explanation:
         _add_operations(text, main.operations)
         if main.operations:

@@ -47,6 +47,7 @@ from splitbrain.harness.store.run_directory import explain_absent_history
 from splitbrain.harness.store.setup_record import SetupRecord
 from splitbrain.harness.store.upgrade.failure_names import list_matching_keys
 from splitbrain.harness.store.upgrade.runs import add_error_codes, add_excuses, estimate_start_time
+from splitbrain.harness.store.violation import VIOLATION_FILE, ViolationPlace
 from splitbrain.harness.support.secrecy import Secrets
 
 _Record = TypeVar("_Record")
@@ -75,6 +76,7 @@ class StoredRun:
     symptom: str = ""
     """The one of several symptoms that is to be explained."""
     files: PublicFiles | None = None
+    place: ViolationPlace | None = None
     script_history: History | None = None
     """The recorded history of a scripted test, if `history` has its requests as operations of clients."""
 
@@ -197,6 +199,7 @@ def load(directory: Path) -> StoredRun:
         _read_optional(files, setup_record.FILE, SetupRecord, "the commands are not shown", warnings),
         _read_optional(files, repeats.FILE, Repeats, "the reruns are not shown", warnings),
         files=files,
+        place=_read_optional(files, VIOLATION_FILE, ViolationPlace, "the stack is not shown", warnings),
         script_history=history if revealed else None,
     )
 

@@ -30,12 +30,14 @@ from splitbrain.harness.reading.report.leaders import LEADER, Leaders
 from splitbrain.harness.reading.report.log_events import map_ids_to_nodes
 from splitbrain.harness.reading.report.logs import Log
 from splitbrain.harness.reading.report.outage_story import tell_outage
+from splitbrain.harness.reading.report.place import format_place
 from splitbrain.harness.reading.report.run_files import StoredRun
 from splitbrain.harness.reading.report.script_steps import list_script_steps
 from splitbrain.harness.store import FAILED, ProblemRecord, Results
 from splitbrain.harness.store.anomalies import list_deciding_problems, rank_anomalies
 from splitbrain.harness.store.calls import Call
 from splitbrain.harness.store.signatures import choose_title, find_own_title, list_keys
+from splitbrain.harness.store.violation import ViolationPlace
 from splitbrain.harness.support.terminal import make_printable, pluralize
 from splitbrain.harness.verdict import ADVICE
 
@@ -91,6 +93,12 @@ class Story:
     """The nodes in the proof, and their leader. For a scripted test's assertion, those that it called."""
     two_leaders: str = ""
     """When two nodes led at once, if they did."""
+    place: ViolationPlace | None = None
+    """Where a simulated node has broken an invariant."""
+
+    @property
+    def place_lines(self) -> list[str]:
+        return format_place(self.place)
 
     def format_lines(self, lines_max: int = TERMINAL_LINES_MAX) -> list[str]:
         """Return the promise, the faults and the proof for a terminal. Faults make room for the proof."""
@@ -160,7 +168,10 @@ def analyze(run: StoredRun) -> Analysis:
 def read_terminal_lines(directory: Path, lines_max: int = TERMINAL_LINES_MAX, symptom: str = "") -> list[str]:
     """Return the story of the run in `directory` without its headline, or [] if it has none."""
     story = read_story(directory, symptom)
-    return story.format_lines_and_remedies(lines_max) if story else []
+    if story is None:
+        return []
+    place = format_place(story.place, is_brief=True)
+    return [*story.format_lines_and_remedies(lines_max), *map(make_printable, place)]
 
 
 def read_story(directory: Path, key: str = "") -> Story | None:
@@ -225,7 +236,7 @@ def _build_story(account: RunAccount, logs: Sequence[Log], main: Explanation | N
     own = list_keys(results)
     return Story(
         headline,
-        describe_expectation(run.test, results),
+        describe_expectation(run.test, results, run.place.rule if run.place else ""),
         _list_steps(chosen.spans, account.leaders, until, run.calls, carrying, returns),
         run.explain_unknown_faults() if run.history is None else chosen.basis,
         [Step(one.begin, f"{one.sentence}.{returns[one]}") for one in spans if one not in chosen.spans],
@@ -245,6 +256,7 @@ def _build_story(account: RunAccount, logs: Sequence[Log], main: Explanation | N
         if main
         else {step.node for step in list_script_steps(run)},
         describe_overlaps(account.leaders),
+        run.place,
     )
 
 

@@ -10,6 +10,9 @@ import msgspec
 from splitbrain.harness.systems.consul_api.features import DRAWN_FEATURE_SETS
 from splitbrain.harness.systems.search import SearchSpace, Setting
 
+INSTALLED_SNAPSHOT = "restoring a snapshot at index"
+"""What a follower logs when it installs the leader's snapshot."""
+
 _LIMITS = (
     '{"http_max_conns_per_client":5000,"rpc_rate":50000,"rpc_handshake_timeout":"2s"}',
     '{"http_max_conns_per_client":0,"request_limits":{"mode":"permissive","read_rate":1,"write_rate":1}}',
@@ -72,7 +75,7 @@ SEARCH_SPACE = SearchSpace(
     ),
     events={
         "a server saved a snapshot": "raft: snapshot at index",
-        "a server installed the leader's snapshot": "restoring a snapshot at index",
+        "a server installed the leader's snapshot": INSTALLED_SNAPSHOT,
     },
 )
 
@@ -81,6 +84,23 @@ def draw_settings(random: Random) -> dict[str, str]:
     """Draw the settings of one seed of a sweep."""
     # A separate stream leaves the seed's thresholds and rate independent of the number of features.
     return _draw_configuration(Random(copy(random).getrandbits(64))) | _draw_thresholds(random)
+
+
+def draw_quick_settings(random: Random, *, has_tiny_sizes: bool) -> dict[str, str]:
+    """Draw settings of the search space under which a run of a few seconds takes and installs snapshots.
+
+    The features stay off, because they cost time and no fault touches them. Tiny sizes reach the code for
+    large messages and logs, but allow only a light load.
+    """
+    values = {setting.name: setting.crash_values or setting.values for setting in SEARCH_SPACE.settings}
+    names = ["raft_snapshot_threshold", "raft_snapshot_interval", "raft_trailing_logs"]
+    if has_tiny_sizes:
+        optional = ("raft_append_entries_max", "raft_append_in_flight_max", "bootstrap_expect")
+        names += [name for name in optional if random.random() < 1 / 3]
+    settings = {name: random.choice(values[name]) for name in names}
+    if has_tiny_sizes and random.random() < 3 / 4:
+        settings["test_sizes"] = _draw_sizes(random)
+    return settings
 
 
 def _draw_configuration(random: Random) -> dict[str, str]:

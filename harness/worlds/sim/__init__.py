@@ -15,13 +15,15 @@ It needs no root, namespaces or sockets, so it works wherever Python does.
 from __future__ import annotations
 
 from collections.abc import Coroutine, Iterator, Mapping
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, nullcontext
+from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.sim import sandbox
 from splitbrain.harness.worlds.sim.cluster import SIM_CAPABILITIES, SimCluster
+from splitbrain.harness.worlds.sim.debugger import PauseDisplay, allow_breakpoints, debug_failure
 from splitbrain.harness.worlds.sim.departures import IoFault, IoFaultInjector
 from splitbrain.harness.worlds.sim.loop import SimulatedLoop
 from splitbrain.harness.worlds.sim.output import redirect_output_to_node_logs
@@ -51,6 +53,9 @@ class Sim:
         self.cluster: SimCluster | None = None
         """The most recently opened cluster."""
         self.loop: SimulatedLoop | None = None
+        self.debugs_failure = False
+        """Whether a debugger starts at the first broken invariant or crash."""
+        self.pause_display: PauseDisplay = nullcontext
         self._departures = departures
         self._tells = tells
         self._sandbox = ExitStack()
@@ -82,6 +87,7 @@ class Sim:
         assert self.loop is not None
         self._sandbox.enter_context(sandbox.isolate_processes(self.loop))
         self._sandbox.enter_context(redirect_output_to_node_logs(self.loop))
+        self._sandbox.enter_context(allow_breakpoints(self.loop, self.pause_display))
 
     async def open(self, nodes: tuple[str, ...], directory: Path, seed: int) -> SimCluster:
         if not 1 <= len(nodes) <= NODES_MAX or len(set(nodes)) != len(nodes):
@@ -91,4 +97,6 @@ class Sim:
         self.cluster = SimCluster(
             self.loop, nodes, directory, seed, IoFaultInjector(seed, self._departures), self._tells
         )
+        if self.debugs_failure:
+            self.cluster.debug = partial(debug_failure, self.loop, self.pause_display)
         return self.cluster

@@ -50,7 +50,7 @@ from splitbrain.harness.worlds.sim.hosts import Host
 from splitbrain.harness.worlds.sim.ledger import WriteReporter, WriteTracker
 from splitbrain.harness.worlds.sim.loop import SimulatedLoop
 from splitbrain.harness.worlds.sim.network import Network, ProcessNetwork
-from splitbrain.harness.worlds.sim.output import LogFile, LogWriter
+from splitbrain.harness.worlds.sim.output import LogFile, LogWriter, use_log_handler
 from splitbrain.harness.worlds.sim.process import ExceptionContext, Process, make_harness_context
 from splitbrain.harness.worlds.sim.programs import (
     InvariantChecker,
@@ -121,6 +121,8 @@ class SimCluster:
         self.traps_sprung = 0
         """The number of processes that a crash point has ended."""
         self.violation: str | None = None
+        self.debug: Callable[[str, BaseException], None] | None = None
+        """Gets a description and the exception of the first broken invariant or crash."""
         self.departures = departures
         self._loop = loop
         self._seed = seed
@@ -225,7 +227,7 @@ class SimCluster:
             process.exit(_get_exit_code(error))
             return
         if hasattr(program, "create_log_handler"):
-            process.log_handler = program.create_log_handler()
+            use_log_handler(process, program.create_log_handler())
         at.disk.side_files = getattr(program, "side_files", ())
         at.watch = self._get_invariant_checker(program)
         if at.watch is not None:
@@ -538,9 +540,16 @@ class SimCluster:
                 text = f"{error} (seen on {node})"
                 if name := getattr(error, "invariant", None):
                     text = InvariantReport(text, str(name), str(getattr(error, "node", None) or node))
+                    text.place = getattr(error, "place", None)
+                self._debug_once(text, error)
                 self._report_violation(text)
 
         return check_invariants
+
+    def _debug_once(self, title: str, error: BaseException) -> None:
+        debug, self.debug = self.debug, None
+        if debug is not None:
+            debug(title, error)
 
     def _report_violation_soon(self, description: str) -> None:
         """Schedule the report of an invariant violation for after the current callback.
@@ -563,6 +572,10 @@ class SimCluster:
 
     def _log_crash(self, process: Process, error: BaseException) -> None:
         """Write the exception that ended a process to its log."""
+        cause = error
+        while cause.__cause__ is not None:
+            cause = cause.__cause__
+        self._debug_once(f"{process.name} has crashed: {type(cause).__name__}: {cause}", cause)
         if getattr(error, "code", None) is None:
             process.log(
                 "".join(

@@ -40,6 +40,18 @@ def redirect_output_to_node_logs(loop: SimulatedLoop) -> Iterator[None]:
         sys.stdout, sys.stderr = stdout, stderr
 
 
+def use_log_handler(process: Process, handler: logging.Handler) -> None:
+    """Give the process's records to `handler`. It gets those below INFO only if its own level is that low."""
+    process.log_handler = handler
+    root = logging.getLogger()
+    root.setLevel(min(root.level, _get_level(process)))
+
+
+def _get_level(process: Process) -> int:
+    own = process.log_handler.level if process.log_handler else logging.NOTSET
+    return min(own or logging.INFO, logging.INFO)
+
+
 class LogFile:
     """A node's log file, opened for one process. It is shortened whenever it exceeds `limits.LOG`."""
 
@@ -107,13 +119,13 @@ class _NodeLogHandler(logging.Handler):
     """A logging handler that writes a process's records to its node's log."""
 
     def __init__(self, loop: SimulatedLoop) -> None:
-        super().__init__(logging.INFO)
+        super().__init__()
         self._loop = loop
         self.setFormatter(logging.Formatter("%(asctime)s [%(levelname)s] %(name)s: %(message)s"))
 
     def emit(self, record: logging.LogRecord) -> None:
         process = self._loop.get_calling_process()
-        if process is None or not process.alive:
+        if process is None or not process.alive or record.levelno < _get_level(process):
             return
         if process.log_handler is not None:
             process.log_handler.handle(record)

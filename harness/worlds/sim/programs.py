@@ -27,7 +27,8 @@ have a method
 
 which is called once for all programs of that type in a cluster. The `InvariantChecker` checks invariants
 after every step of their processes. If it is a `ledger.WriteReporter`, failed operations are also checked for
-effects. With `create_log_handler() -> logging.Handler`, a `Program` formats its own log records.
+effects. With `create_log_handler() -> logging.Handler`, a `Program` formats its own log records, and
+can ask for those below INFO by the handler's level.
 Its attribute `side_files` names files whose syncs have no departures, and trigger no crash point. A
 program can thus gain a file without changing what its stored scenarios do to the other files.
 

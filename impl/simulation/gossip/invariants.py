@@ -59,11 +59,12 @@ from splitbrain.impl.gossip.effects import Address, Effect, Member, MemberChange
 from splitbrain.impl.gossip.serf import Gossip
 from splitbrain.impl.gossip.suspicion import Suspicion
 from splitbrain.impl.gossip.wire import DEAD, SUSPECT, Suspect
+from splitbrain.impl.simulation.places import Violation
 
 Core = TypeVar("Core", bound=Gossip)
 
 
-class PropertyViolated(AssertionError):
+class PropertyViolated(Violation):
     """A violation of a gossip invariant in `observer`'s view of `member`.
 
     `expected` is the value known earlier, and `found` is the value that contradicts it.
@@ -72,8 +73,7 @@ class PropertyViolated(AssertionError):
     def __init__(
         self, name: str, text: str, *, observer: str, member: str, expected: object, found: object
     ) -> None:
-        super().__init__(f"{name}: {text}")
-        self.name = name
+        super().__init__(name, text)
         self.observer = observer
         self.member = member
         self.expected = expected

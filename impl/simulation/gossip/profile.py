@@ -8,6 +8,7 @@ Verifies, once the faults have healed
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from dataclasses import replace
 from functools import partial
 from random import Random
@@ -26,16 +27,27 @@ _CONFIG = replace(
 )
 """The slow timers are shortened, so that a short run has many exchanges and reconnects."""
 _STEPS = ("partition", "one-way", "loss", "pause", "kill", "leave", "restart", "event", "tags")
+_STEPS_OF_KINDS = {
+    "cut": ("partition", "one-way"),
+    "crash": ("kill", "leave", "restart"),
+    "pause": ("pause",),
+}
 _SETTLE_NS = 600 * SECOND
 """Many times the protocol's bounds, because only a pool that is stuck may fail."""
 
 
-def simulate_pool(seed: int, core: type[Gossip] = Gossip) -> None:
-    """Run the schedule of `seed` on a pool of `core` objects. Raises PropertyViolated."""
+def simulate_pool(seed: int, core: type[Gossip] = Gossip, kinds: Collection[str] = ()) -> None:
+    """Run the schedule of `seed` on a pool of `core` objects. Raises PropertyViolated.
+
+    With `kinds`, the faults are only those among "cut", "crash" and "pause".
+    """
     random, invariants = Random(f"{seed} swarm"), GossipInvariants()
     core, pool = invariants.instrument_core_class(core), Pool(seed, _CONFIG)
     names = pool.start_and_join_agents(random.choice((2, 3, 4, 5, 7)), core)
     steady, steps = {*names}, random.sample(_STEPS, random.randint(2, len(_STEPS)))
+    if kinds:
+        faults = [step for kind in sorted(kinds) for step in _STEPS_OF_KINDS[kind]]
+        steps = [*faults, *(step for step in steps if step in ("loss", "event", "tags"))]
     for _ in range(6):
         for step in random.choices(steps, k=2):
             _perform_step(pool, step, names, random, core)

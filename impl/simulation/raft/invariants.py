@@ -86,11 +86,12 @@ from splitbrain.impl.raft.messages import (
 )
 from splitbrain.impl.raft.progress import Progress
 from splitbrain.impl.raft.types import LEADER, Effects
+from splitbrain.impl.simulation.places import Violation, describe_entry
 
 Core = TypeVar("Core", bound=Raft)
 
 
-class PropertyViolated(AssertionError):
+class PropertyViolated(Violation):
     """A violation of the Raft invariant `name`.
 
     `servers`, `term` and `index` say where it was found. `expected` is the value known earlier, and `found`
@@ -108,8 +109,7 @@ class PropertyViolated(AssertionError):
         expected: object = None,
         found: object = None,
     ) -> None:
-        super().__init__(f"{name}: {text}")
-        self.name = name
+        super().__init__(name, text)
         self.servers = servers
         self.term = term
         self.index = index
@@ -191,6 +191,13 @@ class RaftInvariants:
         return cast(
             type[Core], type(core.__name__, (InvariantCheckingRaftMixin, core), {"_invariants": self})
         )
+
+    def describe_entry_of(self, violation: Violation) -> str:
+        """Return the committed entry that a violation is about, or "" if there is none."""
+        index = getattr(violation, "index", None) or 0
+        committed = self._committed.get(index)
+        known = committed and self._entries.get((index, committed.term))
+        return describe_entry(known.entry) if known else ""
 
     # ---- Reports
 

@@ -11,6 +11,7 @@ is kept.
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from dataclasses import dataclass, replace
 from random import Random
 from typing import Literal
@@ -57,6 +58,8 @@ class Faults:
     crash_interval_ns: int = 0
     leader_life_ns_max: int = 0
     """The maximum time before a new leader loses power or is temporarily partitioned."""
+    leader_crash_share: float = 0.5
+    """The probability that it loses power, and is not partitioned."""
     power_cuts: tuple[PowerCut, ...] = ()
     pause_interval_ns: int = 0
     membership_interval_ns: int = 0
@@ -184,3 +187,33 @@ def draw_random_parameters(random: Random, focus: Focus | None = None) -> Simula
             read_interval_ns=random.choice((7, 30)) * MILLISECOND_NS,
         ),
     )
+
+
+def focus_on_faults(
+    parameters: SimulationParameters, kinds: Collection[str], random: Random
+) -> SimulationParameters:
+    """Return the parameters with dense faults of the given kinds, among "cut", "crash" and "pause".
+
+    The other kinds are off. The drawn delays, losses and operators' actions stay, because any run has those.
+    Most runs have short reigns and frequent snapshots.
+    """
+    drawn = parameters.faults
+    has_cuts, has_crashes = "cut" in kinds, "crash" in kinds
+    faults = replace(
+        drawn,
+        partitions=random.choice((2, 4, 8)) if has_cuts else 0,
+        crash_interval_ns=random.choice((1000, 300)) * MILLISECOND_NS if has_crashes else 0,
+        power_cuts=drawn.power_cuts if has_crashes else (),
+        pause_interval_ns=random.choice((500, 250)) * MILLISECOND_NS if "pause" in kinds else 0,
+        leader_life_ns_max=random.choice((0, 300, 100, 30)) * MILLISECOND_NS
+        if has_cuts or has_crashes
+        else 0,
+        snapshot_interval_ns=random.choice((0, 100, 20, 5)) * MILLISECOND_NS,
+        leader_crash_share=0.5 if has_cuts and has_crashes else float(has_crashes),
+    )
+    # A light load is cheap, and lets a deposed leader's log be the longer one.
+    load = ClientLoad(
+        proposal_interval_ns=random.choice((10, 30, 100)) * MILLISECOND_NS,
+        read_interval_ns=30 * MILLISECOND_NS,
+    )
+    return replace(parameters, faults=faults, load=load)

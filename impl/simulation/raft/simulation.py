@@ -169,7 +169,7 @@ class Simulation(Cluster):
             return
         self.reached["leaders deposed"] += 1
         random = self._leader_faults.random
-        if random() < 0.5:
+        if random() < self.faults.leader_crash_share:
             self.crash_and_restart_later(server, int(random() * (len(server.disk.writing) + 1)))
             return
         links = [(server.id, other) for other in self.list_other_servers(server.id)]

@@ -1,4 +1,4 @@
-"""Invariants of what responses say about their own freshness.
+"""Invariants of what responses say about their own freshness, and of the HTTP handlers that send them.
 
 Verifies
 --------
@@ -7,6 +7,7 @@ Verifies
   leader answers no query. A non-voter, which cannot campaign, still forgets a silent leader.
 - Headers Are Truthful: an HTTP request's query has the consistency and datacenter that the client asked for,
   and the response's headers have the index and freshness of its reply.
+- Handlers Write Once: an HTTP request's handler does not repeat a write whose outcome it does not know.
 """
 
 from __future__ import annotations
@@ -17,14 +18,16 @@ from typing import Any
 
 from splitbrain.impl.http.exchange import HttpExchange
 from splitbrain.impl.raft import AppendEntries, InstallSnapshot, Message, Role
-from splitbrain.impl.requests import DEFAULT, Options, Reply
+from splitbrain.impl.requests import DEFAULT, FailureCode, Options, Reply, RequestFailed
 from splitbrain.impl.server.driver import Driver
 from splitbrain.impl.simulation.shell.hooks import Observation, observe, observe_async, wrap_async
 from splitbrain.impl.simulation.shell.subject import Obligation, Subject
-from splitbrain.impl.state import Query
+from splitbrain.impl.state import Command, Query
 
 _REPLIES: ContextVar[list[tuple[Options, Reply[Any]]]] = ContextVar("replies")
 """The queries of the current HTTP request. A blocking one runs in another task, which inherits the list."""
+_UNDECIDED: ContextVar[list[object]] = ContextVar("undecided")
+"""The writes of the current HTTP request that have failed, but may have taken effect."""
 
 
 class FreshnessObserver:
@@ -82,16 +85,30 @@ class FreshnessObserver:
 
 
 def observe_http(subject: Subject) -> None:
-    """Check each HTTP request that makes exactly one query. Call this before the API starts."""
+    """Check the writes of each HTTP request, and its query if it makes one.
+
+    Call this before the API starts.
+    """
 
     def observe_request(request: object, options: Options = DEFAULT) -> Observation:
-        reply = yield
+        undecided = _UNDECIDED.get([])
+        if request in undecided:
+            subject.report(
+                "Handlers Write Once", f"repeats a {type(request).__name__} that may have taken effect"
+            )
+        try:
+            reply = yield
+        except RequestFailed as error:
+            if isinstance(request, Command) and error.code is FailureCode.UNKNOWN:
+                undecided.append(request)
+            return
         if isinstance(request, Query):
             _REPLIES.get([]).append((options, reply))
 
     def observe_handler(exchange: HttpExchange) -> Observation:
         replies: list[tuple[Options, Reply[Any]]] = []
         _REPLIES.set(replies)
+        _UNDECIDED.set([])
         response = yield
         if len(replies) == 1 and (flaw := _find_flaw(exchange.query, dict(response.headers), *replies[0])):
             subject.report("Headers Are Truthful", flaw)

@@ -13,6 +13,7 @@ from splitbrain.impl.server.agent import Agent
 from splitbrain.impl.server.bootstrap import Bootstrapper
 from splitbrain.impl.server.driver import Driver
 from splitbrain.impl.server.watch_runner import WatchRunner
+from splitbrain.impl.simulation.places import Violation
 from splitbrain.impl.simulation.shell.bootstrap import BootstrapObserver
 from splitbrain.impl.simulation.shell.caches import observe_token_cache, observe_watches
 from splitbrain.impl.simulation.shell.discovery import observe_dns
@@ -51,12 +52,11 @@ def is_left_to_other_checks(make: Any) -> bool:
     return any(getattr(part, "skips_shell_invariants", False) for part in _list_parts(make))
 
 
-class ShellViolation(AssertionError):
+class ShellViolation(Violation):
     """A violation of the invariant `name` by the agent on the node `observer`."""
 
     def __init__(self, name: str, text: str, observer: str) -> None:
-        super().__init__(f"{name}: {text}")
-        self.name = name
+        super().__init__(name, text)
         self.observer = observer
 
 
@@ -64,7 +64,7 @@ class ShellInvariants:
     """A checker of the shell's invariants for the agents of all datacenters."""
 
     def __init__(self) -> None:
-        self.violation: AssertionError | None = None
+        self.violation: Violation | None = None
         """The first violation. It is not raised, because the agent would handle it as its own error."""
         self._subjects: dict[str, Subject] = {}
         self._bootstraps: defaultdict[str, BootstrapObserver] = defaultdict(BootstrapObserver)

@@ -29,7 +29,7 @@ SPECIFIC = {
         "harness/campaigns/hunt/space.py:build_trial_space",
         "harness/campaigns/shrinking/variants.py:_iter_variants_with_kill_at_syscall",
         *(f"nemesis/sampler.py:{name}" for name in ("add_skew_by_chance", "_draw_faults", "_draw_fault")),
-        "harness/suite/main_job.py:is_main_job",
+        "harness/suite/main_job.py:has_only_partitions",
         *("nemesis/named_plans.py", "nemesis/swarm.py", "nemesis/selection.py:build_package"),
     ),
     "the word names something else, such as a message, a plan or a checker": (

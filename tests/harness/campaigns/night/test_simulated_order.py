@@ -99,10 +99,18 @@ def test_the_gate_has_the_cores_each_claim_and_every_workload_once(rows):
 
 def test_later_seeds_follow_the_weights_and_the_costs(rows):
     dealt = [*islice(deal_seeds(rows), 2000)]
-    counts = Counter(rows[number].workload for number, _ in dealt if rows[number].seeds > 1)
+    counts = Counter(rows[number].workload for number, _ in dealt if rows[number].nemesis == "swarm")
     assert counts["model"] > 5 * counts["register"]
     assert counts["register"] > 2 * counts["failover"] > 0
     assert len({*dealt}) == len(dealt)
+
+
+def test_most_seeds_of_whole_agents_are_quick_ones(rows):
+    dealt = [(own, seed) for own, seed in islice(plan.iter_order(rows), 500) if own.workloads[0] not in CORES]
+    quick = [own.build_test_record(own.workloads[0], seed) for own, seed in dealt if own.is_quick]
+    assert len(quick) > len(dealt) / 2
+    assert {record.nemesis.partition(":")[0] for record in quick} == {"partition", "kill"}
+    assert all(record.time_limit < 15 and "raft_snapshot_threshold" in record.extra for record in quick)
 
 
 def test_the_built_in_night_has_the_order_and_a_real_run_with_new_addresses(rows):
