@@ -63,7 +63,7 @@ from splitbrain.harness.faults.timeline import (
     merge_fault_intervals,
 )
 from splitbrain.harness.history import History
-from splitbrain.harness.reading.judge.operations import list_stored_values
+from splitbrain.harness.history.standard_functions import list_stored_values
 from splitbrain.harness.support.terminal import pluralize
 from splitbrain.harness.verdict import (
     FINDINGS,

@@ -10,7 +10,7 @@ from typing import Literal
 STANDARD_FUNCTIONS = ("read", "write", "cas", "add", "enqueue", "dequeue", "txn")
 """The functions that `WorkloadProfile.acts_like` may name.
 
-`harness.reading.judge.operations` knows their values.
+`harness.history.standard_functions` knows their values.
 """
 
 _REGISTRY = "splitbrain.workloads"

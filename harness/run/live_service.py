@@ -15,7 +15,7 @@ from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.faults.kinds import FaultId, get_fault_kind
 from splitbrain.harness.faults.operations import is_fault_operation, is_fault_start, parse_fault_name
 from splitbrain.harness.history import Op
-from splitbrain.harness.reading.judge.operations import is_write
+from splitbrain.harness.history.standard_functions import is_write
 
 _STRAY_ATTEMPTS, _STRAY_NS = 2, 3_000_000_000
 """An operation with so few attempts, none of them recent, is too rare to wait for."""

@@ -61,7 +61,7 @@ class CoreFailure(msgspec.Struct):
     seed: int
     rule: str
     message: str
-    place: ViolationPlace
+    place: ViolationPlace = ViolationPlace()
 
 
 def list_core_faults(plan: FaultPlan) -> tuple[str, ...]:

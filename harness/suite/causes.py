@@ -19,7 +19,7 @@ from splitbrain.harness.reading.report.story import read_story
 from splitbrain.harness.records.failure_kinds import format_title
 from splitbrain.harness.store import Results
 from splitbrain.harness.store.commands import format_short_command, shorten_path
-from splitbrain.harness.store.signatures import list_keys
+from splitbrain.harness.store.signatures import find_own_title, list_keys
 from splitbrain.harness.support.terminal import make_printable, pluralize
 
 Cause = Mapping[str, Any]
@@ -49,7 +49,7 @@ def describe_cause(directory: Path, results: Results) -> Cause | None:
         stops = is_simulated and bool(place)
         return {
             "key": keys[0],
-            "title": make_printable(format_title(keys[0])),
+            "title": make_printable(find_own_title(results, keys[0]) or format_title(keys[0])),
             "seed": record.seed if is_simulated else None,
             # A node's own failure precedes what its clients then see.
             "rank": [not is_simulated, not place, not results.operations],

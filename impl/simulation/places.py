@@ -13,6 +13,8 @@ from traceback import walk_tb
 from types import CodeType, FrameType, TracebackType
 from typing import Any, NamedTuple
 
+import msgspec
+
 from splitbrain.impl.features import COMMANDS, TABLES
 from splitbrain.impl.raft import Entry, EntryKind, Message
 from splitbrain.impl.requests import LeaderRequest, ServerRequest
@@ -104,10 +106,10 @@ def describe_entry(entry: Entry) -> str:
     """Return an entry's position, with its command if it has one of an agent."""
     position = f"entry {entry.index} of term {entry.term}"
     if entry.kind != EntryKind.COMMAND:
-        return f"{position} ({entry.kind.name.lower()})"
+        return f"{position} ({EntryKind(entry.kind).name.lower()})"
     try:
         command = StateMachine(TABLES, COMMANDS).decode_command(entry.data)
-    except ValueError:  # a bare core has other commands
+    except msgspec.MsgspecError:  # a bare core has other commands
         return position
     return _shorten(f"{position}, {_describe_request(command)}")
 

@@ -1,6 +1,5 @@
 """How a pytest session ends in the terminal."""
 
-import ast
 import re
 import sys
 from pathlib import Path
@@ -65,8 +64,8 @@ def test_details_need_the_flag_but_a_warning_does_not_and_junit_has_all(tmp_path
         for one in ElementTree.parse(tmp_path / "junit.xml").iter("property")
     }
     assert [*properties] == ["splitbrain run", "splitbrain"]
-    _, outcome, lines = ast.literal_eval(properties["splitbrain"])
-    assert outcome == "valid" and any(line.startswith("cluster: ") for line in lines)
+    assert properties["splitbrain"] == "gossip-none: valid"
+    assert "cluster: " in (tmp_path / "junit.xml").read_text()
 
 
 @pytest.mark.parametrize(("seconds", "is_shown"), [(2, False), (12, True)])

@@ -19,8 +19,8 @@ from msgspec.structs import replace
 from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.faults.timeline import list_cluster_fault_states, list_injected_faults
 from splitbrain.harness.history import History, Op
+from splitbrain.harness.history.standard_functions import identify_value, list_stored_values
 from splitbrain.harness.reading.judge.losses import list_lost_writes
-from splitbrain.harness.reading.judge.operations import identify_value, list_stored_values
 from splitbrain.harness.reading.judge.outages import SURVIVES
 from splitbrain.harness.reading.judge.windows import Terms, Window
 from splitbrain.harness.verdict import EXCUSED_BY, Evidence, Excuse, Verdict

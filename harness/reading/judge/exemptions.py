@@ -21,10 +21,10 @@ import numpy as np
 from msgspec import structs
 
 from splitbrain.harness.history import FAIL, OK, History
+from splitbrain.harness.history.standard_functions import can_weaken, is_write
 from splitbrain.harness.reading.judge import applications, causes, holds, remarks
 from splitbrain.harness.reading.judge.cutoff import is_sound_on_prefix
 from splitbrain.harness.reading.judge.judgement import collect_sentences
-from splitbrain.harness.reading.judge.operations import can_weaken, is_write
 from splitbrain.harness.reading.judge.outages import SURVIVES
 from splitbrain.harness.reading.judge.weakening import (
     Loss,

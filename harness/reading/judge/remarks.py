@@ -8,9 +8,9 @@ from msgspec.structs import replace
 
 from splitbrain.harness.faults.timeline import Fault, list_injected_faults
 from splitbrain.harness.history import History
+from splitbrain.harness.history.standard_functions import is_write
 from splitbrain.harness.reading.judge.judgement import collect_sentences
 from splitbrain.harness.reading.judge.losses import find_lost_writes, is_acknowledged
-from splitbrain.harness.reading.judge.operations import is_write
 from splitbrain.harness.reading.judge.weakening import Loss
 from splitbrain.harness.reading.judge.windows import (
     Terms,

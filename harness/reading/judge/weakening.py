@@ -27,7 +27,7 @@ from numpy.typing import NDArray
 
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.history import FAIL, INFO, OK, History, Op
-from splitbrain.harness.reading.judge.operations import (
+from splitbrain.harness.history.standard_functions import (
     PUBLISHING,
     STORING,
     identify_value,

@@ -28,7 +28,7 @@ from splitbrain.harness.faults.kinds import KINDS, POWER, FaultKind
 from splitbrain.harness.faults.survival import Survival
 from splitbrain.harness.faults.timeline import Fault, find_kills_that_forced_elections, list_injected_faults
 from splitbrain.harness.history import OK, History, Op
-from splitbrain.harness.reading.judge.operations import is_change
+from splitbrain.harness.history.standard_functions import is_change
 from splitbrain.harness.reading.judge.outages import SURVIVES
 from splitbrain.harness.reading.judge.weakening import Loss, Reads
 from splitbrain.harness.records.options import Roles

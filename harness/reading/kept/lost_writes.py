@@ -9,8 +9,8 @@ from typing import NamedTuple
 
 from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import History, Op
+from splitbrain.harness.history.standard_functions import identify_value, is_change, list_stored_values
 from splitbrain.harness.reading.judge.losses import LostWrites, find_lost_writes, is_acknowledged
-from splitbrain.harness.reading.judge.operations import identify_value, is_change, list_stored_values
 from splitbrain.harness.records.failure_kinds import LOST_WRITE
 from splitbrain.harness.store.failures import Failure
 

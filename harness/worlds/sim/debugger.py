@@ -27,6 +27,10 @@ class _ProcessDebugger(pdb.Pdb):
         self._loop = loop
         self._pause_display = pause_display
 
+    def message(self, *arguments: Any, **options: Any) -> None:
+        with self._loop.run_as_harness():  # pdb also prints between two prompts
+            super().message(*arguments, **options)
+
     def interaction(self, frame: FrameType | None, traceback: Any) -> None:
         with self._loop.run_as_harness(), self._pause_display():
             super().interaction(frame, traceback)
@@ -53,7 +57,6 @@ def allow_breakpoints(loop: SimulatedLoop, pause_display: PauseDisplay) -> Itera
 def debug_failure(loop: SimulatedLoop, pause_display: PauseDisplay, title: str, error: BaseException) -> None:
     """Start a debugger in the frames in which `error` was raised."""
     debugger = _ProcessDebugger(loop, pause_display)
-    with loop.run_as_harness():
-        debugger.message(f"\n{title}")
+    debugger.message(f"\n{title}")
     debugger.reset()
     debugger.interaction(None, error.__traceback__)

@@ -186,8 +186,10 @@ def test_a_core_that_fails_without_a_message_still_names_its_seed(monkeypatch):
 
 def test_a_failure_ends_only_its_row_and_is_stored(monkeypatch):
     monkeypatch.setattr(sweeps, "SHRINK_SECONDS", 0.1)
-    [failing] = plan.list_order_rows(["--bug=AppliesNondeterministically", "--workload=register", *SMALL], 1)
-    [passing] = plan.list_order_rows(["--workload=set", *SMALL], 1)
+    failing, *_ = plan.list_order_rows(
+        ["--bug=AppliesNondeterministically", "--workload=register", *SMALL], 1
+    )
+    passing, *_ = plan.list_order_rows(["--workload=set", *SMALL], 1)
     record = run_night([failing, replace(passing, seeds=3)], InProcess())
     failing, passing = record.entries
     assert (failing.state, failing.outcome) == ("done", "invalid")
@@ -275,7 +277,7 @@ def test_the_gate_chooses_its_own_seeds_and_faults(option, capsys):
 
 
 def test_a_failure_that_a_later_turn_cannot_store_is_no_pass(monkeypatch):
-    [row] = plan.list_order_rows(["--bug=AppliesNondeterministically", "--workload=register", *SMALL], 1)
+    row, *_ = plan.list_order_rows(["--bug=AppliesNondeterministically", "--workload=register", *SMALL], 1)
     row = replace(row, state="running", outcome="valid", runs=[RunRecord(outcome="valid")])
 
     def refuse(*arguments):
