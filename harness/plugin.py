@@ -438,7 +438,8 @@ def pytest_runtest_makereport(
         runs: list[Any] = [value for name, value in report.user_properties if name == OUTCOME]
         setattr(report, RUNS, runs)
         report.user_properties = [pair for pair in report.user_properties if pair[0] not in (BRIEF, OUTCOME)]
-        report.user_properties += [(OUTCOME, f"{name}: {outcome}") for name, outcome, _ in runs]
+        for name, outcome, lines in runs:
+            report.user_properties.append((OUTCOME, "\n".join([f"{name}: {outcome}", *lines])))
     if FIXTURE in getattr(item, "fixturenames", ()) or _is_scripted(item):
         repeats.remember_result(item, report)
     return report

@@ -91,9 +91,8 @@ class OverlappingRuns:
         self._ended_seeds: list[JobResult[SeedJob]] = []
 
     def _divide_seeds(self, seeds: SeedJob) -> list[SeedJob]:
-        workers = capacity.count_parallel_runs()
-        shared = msgspec.structs.replace(seeds, signals=self._directory, workers=workers)
-        return [msgspec.structs.replace(shared, position=position) for position in range(workers)]
+        workers = range(capacity.count_parallel_runs())
+        return [msgspec.structs.replace(seeds, signals=self._directory) for _ in workers]
 
     def _list_running(self, kind: type[SomeJob]) -> list[JobResult[SomeJob]]:
         return [one for one in self._group.running.values() if isinstance(one.job, kind)]

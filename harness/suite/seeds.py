@@ -13,7 +13,7 @@ import os
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from itertools import count, islice
+from itertools import count
 from pathlib import Path
 from random import Random
 from typing import NamedTuple
@@ -104,17 +104,17 @@ class SeedJob(Job[TurnResult]):
     first: Mapping[str, int] = {}
     signals: Path | None = None
     """With None, the job takes only the required turns."""
-    position: int = 0
-    workers: int = 1
     debugs_failure: bool = False
 
     def run(self, send_update: Callable[[TurnResult], None]) -> None:
         plan = build_plan(self.options) if AGENTS in self.depths else None
-        for turn in islice(iter_turns(self.depths, self.first), self.position, None, self.workers):
+        for position, turn in enumerate(iter_turns(self.depths, self.first)):
             if self._has_signal(FAILED) or (self._has_signal(ENOUGH) and not turn.is_required):
                 return
             if self.signals is None and not turn.is_required:
                 return
+            if not self._claim(position):
+                continue
             if not turn.is_required:
                 os.nice(max(0, _NICENESS - os.nice(0)))
             result = (
@@ -128,6 +128,15 @@ class SeedJob(Job[TurnResult]):
 
     def _has_signal(self, name: str) -> bool:
         return self.signals is not None and (self.signals / name).exists()
+
+    def _claim(self, position: int) -> bool:
+        """Return whether no other worker has taken this turn. Turns differ too much for fixed shares."""
+        if self.signals is not None:
+            try:
+                (self.signals / f"turn-{position}").touch(exist_ok=False)
+            except FileExistsError:
+                return False
+        return True
 
     def _choose_seed(self, turn: Turn) -> int:
         first = Random(f"{self.options.seed}/{turn.depth}").randrange(10**9)

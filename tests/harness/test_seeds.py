@@ -78,7 +78,8 @@ def test_a_failed_seed_is_printed_once_with_its_place_and_is_repeated_by_lf(tmp_
     assert json.loads((stored / "violation.json").read_text())["rule"]
     assert all("Where: n" in (stored / name).read_text() for name in ("issue.md", "report.html"))
     values = [one.get("value") for one in ElementTree.parse(tmp_path / "junit.xml").iter("property")]
-    assert "agents-partition: invalid" in values and not any(value.startswith("[") for value in values)
+    assert "agents-partition: invalid" in [value.splitlines()[0] for value in values]
+    assert not any(value.startswith("[") for value in values)
 
     again = run("--lf")
     assert title in again.stdout and "1 failed" in again.stdout, again.stdout

@@ -37,7 +37,7 @@ def test_the_main_job_prints_at_most_25_lines(options, tmp_path, request):
     if not options:
         request.getfixturevalue("real_processes")
     output = run(tmp_path, "--nemesis=partition", *options).replace(str(tmp_path), "/home/user/splitbrain")
-    lines = output.partition("collected 5 items\n")[2].splitlines()
+    lines = re.split(r"collected \d items\n", output)[1].splitlines()
     # These lines depend on the machine's load and its cache, and name no result.
     lines = [line for line in lines if not re.search("still setting up|[Cc]ompiling|ops/s", line)]
     assert count_rows(line for line in lines if not line.startswith("  not tested: ")) <= 25, output
@@ -48,7 +48,7 @@ def test_the_main_job_prints_at_most_25_lines(options, tmp_path, request):
     runs = re.findall(r"^(\w+)-partition +valid  (\S+)\n  promise kept: ", output, re.M)
     assert [name for name, _ in runs] == ["register", "set", "append", "session", "gossip"]
     assert all((tmp_path / report).is_file() for _, report in runs)
-    assert len(re.findall(r"^  \d+ faults? in all: partition", output, re.M)) == 5
+    assert len(re.findall(r"^  \d+ faults?\b.* operations in \d+ s\.$", output, re.M)) == 5
 
 
 def test_details_need_the_flag_but_a_warning_does_not_and_junit_has_all(tmp_path):
@@ -64,8 +64,8 @@ def test_details_need_the_flag_but_a_warning_does_not_and_junit_has_all(tmp_path
         for one in ElementTree.parse(tmp_path / "junit.xml").iter("property")
     }
     assert [*properties] == ["splitbrain run", "splitbrain"]
-    assert properties["splitbrain"] == "gossip-none: valid"
-    assert "cluster: " in (tmp_path / "junit.xml").read_text()
+    outcome, *lines = properties["splitbrain"].splitlines()
+    assert outcome == "gossip-none: valid" and any(line.startswith("cluster: ") for line in lines)
 
 
 @pytest.mark.parametrize(("seconds", "is_shown"), [(2, False), (12, True)])
