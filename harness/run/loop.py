@@ -219,6 +219,8 @@ def configure_world(world: World, test: Test) -> None:
         world.has_short_homes = isinstance(test.system, DescribedSystem)
         world.client_words = test.options.client or ()
         world.system_file = str(get_description(test).file or "") or None
+        is_built_in = type(test.system).__module__.startswith("splitbrain.") and not world.has_short_homes
+        world.writes_only_in_homes = is_built_in and not (test.options.agent or test.options.client)
     if test.options.roles.services and isinstance(world, WorldWithServices):
         world.services = test.options.roles.services
 

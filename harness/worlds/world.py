@@ -166,6 +166,8 @@ class WorldWithConstantSurroundings(Protocol):
     """The command of the client program, if there is one."""
     system_file: str | None
     """The path of the system file, if there is one. Its directory belongs to the user's project."""
+    writes_only_in_homes: bool
+    """Whether the run has only a built-in adapter's programs, which change no other file."""
 
     def prepare_client_probe(self, command: Sequence[str]) -> ProbeIsolation:
         """Return what isolates a client program outside a cluster. Raises SetupError."""

@@ -126,6 +126,7 @@ class Netns:
         self.user_words: Sequence[str] = ()
         self.client_words: Sequence[str] = ()
         self.system_file: str | None = None
+        self.writes_only_in_homes = False
         self.has_short_homes = False
         self.has_unique_addresses = False
         """Whether a cluster's addresses must differ from those of this process's other open clusters."""
@@ -194,6 +195,8 @@ class Netns:
 
     def _list_projects(self) -> list[str]:
         """Return the tops of the working directory's project and the system file's."""
+        if self.writes_only_in_homes:
+            return []
         directories = [Path.cwd()]
         if self.system_file:
             directories.append(Path(self.system_file).resolve().parent)
@@ -277,6 +280,7 @@ class Netns:
         self.private_entries, self.read_only_paths = cluster._private_entries, cluster._read_only_paths
         cluster._has_fixed_homes, cluster._short_homes = has_fixed_homes, short_homes
         cluster._projects = self._list_projects()
+        cluster._has_changes_on_disk = not self.writes_only_in_homes
         try:
             await cluster._boot(self.services)
             for node in cluster._hosts if DISK_JOURNAL in self.needed else ():
@@ -422,6 +426,8 @@ class NetnsCluster(GoroutineHolds, CallWatching):
         self._short_homes: str | None = None
         """The directory in which the nodes see their homes, unless that is the run's."""
         self._projects: Sequence[str] = ()
+        self._has_changes_on_disk = True
+        """A run that changes nothing needs no disk, which may take seconds to free the directories."""
         self._changes: ChangesDirectory | None = None
         self._space_error: str | None = None
         self.first_wipe_ns: int | None = None
@@ -446,7 +452,8 @@ class NetnsCluster(GoroutineHolds, CallWatching):
             self._address_book.create_file(services)
             for path in (path for path, is_published in self._common.items() if is_published):
                 self._published[path] = PublishedDirectory(path, _build_hub_environment())
-            self._changes = ChangesDirectory(self._directory)
+            if self._has_changes_on_disk:
+                self._changes = ChangesDirectory(self._directory)
             self._helper = self._start_hub_process(fds)
         except OSError as error:
             raise SetupError(f"the netns world cannot be made in {self._directory}: {error}") from error
@@ -474,7 +481,7 @@ class NetnsCluster(GoroutineHolds, CallWatching):
             "named": self._named,
             "user_opened": self._opened,
             "projects": self._projects,
-            "changes": self._changes.path,
+            "changes": self._changes.path if self._changes else None,
         }
         try:
             space_error = await self._hub.send_request_for_result(
