@@ -7,9 +7,8 @@ The targets: at least 18 harms get the finding of their kind, at most one twin g
 less than 1% of a core for each node. The exit code is 1 if one is missed. A case without a time limit has the
 default limit and schedule.
 
-docs/validation.md has the count with 0.6.0, at a load average of about 4. No fault set off the two missed
-harms. With `--cost` on idle cores, sampling a node took 0.60% of a core with 10 threads, 0.76% with 240, and
-0.99% with 2,000.
+With `--cost` on idle cores, sampling a node took 0.60% of a core with 10 threads, 0.76% with 240, and 0.99%
+with 2,000.
 """
 
 from __future__ import annotations

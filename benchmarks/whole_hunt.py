@@ -11,10 +11,6 @@ write is no further place.
 
 The figures include the ordinary faults and the reruns of failures. The counts of crash images vary
 severalfold between hunts, because a recorded run that fails by itself has no images.
-
-docs/validation.md has the main figures for etcd with 0.6.0. That hunt also started one node on 750 images,
-and hit 263 places. One on NATS 2.9.10, with `--nodes=3 --seed=2701`, had 35 trials, 585 such starts and 65
-full runs of images, and hit 486 places in 3.1 GB.
 """
 
 from __future__ import annotations

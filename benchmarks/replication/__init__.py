@@ -19,8 +19,7 @@ Rules
 4. A bug's time runs from the start of the command until the hunt has recorded such a run. The hunt is stopped
    when all its bugs have a time.
 
-docs/validation.md has the count of `unseen` from before any change that those bugs prompted. The hunt's cut
-in two steps was added after the miss on Kafka, so that bug is no longer blind.
+The hunt's cut in two steps was added after a miss on Kafka, so that bug of `unseen` is no longer blind.
 
 On idle cores, three of the known bugs are found within three minutes, and Elasticsearch's within four. At a
 load of about 17 on two cores, the hunts missed that one and Hazelcast's lock.
