@@ -237,6 +237,16 @@ CASES = [
         "False",
     ),
     (
+        "Handlers Write Once",
+        "isolated",
+        "http.exchange:HttpExchange.apply_command",
+        "    return (await",
+        "    try:\n"
+        "        return (await self.agent.send_request(command, options)).result\n"
+        "    except Exception:\n"
+        "        return (await",
+    ),
+    (
         "Unreachable Means Unsent",
         "isolated",
         "server.rpc:_RpcClient._fail_calls",
