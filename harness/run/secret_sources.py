@@ -15,7 +15,7 @@ from pathlib import Path
 from splitbrain.harness import store
 from splitbrain.harness.run.setup_record import collect_files, get_description, get_launch_log
 from splitbrain.harness.store import redaction
-from splitbrain.harness.store.checkouts import iter_enclosing
+from splitbrain.harness.store.checkouts import is_common_directory, iter_enclosing
 from splitbrain.harness.store.secret_index import FingerprintWriter
 from splitbrain.harness.support.secrecy import Secrets, context, process
 from splitbrain.harness.test import Test
@@ -25,6 +25,14 @@ from splitbrain.harness.worlds.real.launches import LaunchLog
 _KEY_FILE = re.compile(r"secret|passw|cookie|token|key(?:file)?$|key\.", re.IGNORECASE)
 _DOTENV_TEMPLATES = (".example", ".sample", ".template", ".dist")
 _DOTENV_BYTES_MAX = 1 << 20
+
+
+def _list_dotenv_files(directory: Path) -> list[Path]:
+    """Return the files of variables in a project's directory, and in those directly below it."""
+    patterns = ["*.env", ".env.*"]
+    if not is_common_directory(directory):  # or its subdirectories are other projects
+        patterns += [f"*/{pattern}" for pattern in patterns]
+    return [path for pattern in patterns for path in directory.glob(pattern)]
 
 
 class SecretCollector:
@@ -87,7 +95,7 @@ class SecretCollector:
         if self._description.file:
             starts.append(Path(self._description.file).absolute().parent)
         for directory in dict.fromkeys(one for start in starts for one in iter_enclosing(start)):
-            for path in [directory / ".env", *directory.glob(".env.*")]:
+            for path in _list_dotenv_files(directory):
                 with suppress(OSError):
                     if path.is_file() and path.suffix not in _DOTENV_TEMPLATES:
                         with path.open(encoding="utf-8-sig", errors="replace") as file:

@@ -3,6 +3,7 @@
 import asyncio
 import sys
 import time
+import uuid
 from pathlib import Path
 from random import Random
 from types import SimpleNamespace
@@ -61,6 +62,16 @@ def test_a_power_cut_misses_a_durable_store_whose_files_are_elsewhere(tmp_path, 
     found = run_file(tmp_path, f'command = "{STORE} .. power"{TRAFFIC}{promise}', CUT)
     assert found["outcome"] == outcome, found["summary"]
     assert ("Nothing was ever written to the disk of n1" in found["summary"]) == (outcome == "unknown")
+
+
+def test_a_power_cut_misses_a_new_directory_that_the_command_names(tmp_path):
+    """The nodes then share that temporary directory, and the machine has a link to their entry."""
+    require_fuse()
+    data = f"/dev/shm/{uuid.uuid4().hex[:8]}"
+    (tmp_path / "start.sh").write_text(f'date >app.pid; mkdir -p "$1"; exec {STORE} "$1"')
+    found = run_file(tmp_path, f'command = "sh {{here}}/start.sh {data}"{TRAFFIC}', CUT)
+    assert found["outcome"] == "unknown", found["summary"]
+    assert f"did not reach what was written to {data}/" in str(found["verdicts"])
 
 
 @pytest.mark.parametrize(

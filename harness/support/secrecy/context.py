@@ -137,7 +137,7 @@ _IN_TEXT = {
     rf"""[?&](?:[\w.-]*[_-])?(?:key|sig|signature|code|session|sid|ticket)={_UNPLAIN}([^\s&"'()]+)""": (
         *("key=", "sig=", "signature=", "code=", "session=", "sid=", "ticket="),
     ),
-    rf"{_WORD}(?:>|</name>\s*<value>)([^<>\s][^<>]*)</": ("</",),
+    rf"""{_WORD}(?:(?: [\w:-]+="[^"<>]*")*+>|</name>\s*<value>)([^<>\s][^<>]*)</""": ("</",),
     rf"""(?<![\w-])(?:-u|--user)(?:=|{_NEXT})["']?[a-z][^\s:{{]*:([^\s"']+)""": ("-u",),
     rf"\b(?:mysql|mariadb){_OWN_FLAG}(?-i:p)(?![\"'],){_VALUE}": ("mysql", "mariadb"),
     rf"\b(?:(?:redis|valkey)-cli{_OWN_FLAG}a|(?:mongo(?:sh)?|sshpass)\b{_OWN_FLAG}p){_NEXT}{_VALUE}": (

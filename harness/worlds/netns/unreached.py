@@ -18,7 +18,12 @@ from itertools import islice
 from splitbrain.harness.records import node_files
 from splitbrain.harness.worlds.netns.file_copy import FileCopy
 from splitbrain.harness.worlds.netns.private_entries import list_open_files
-from splitbrain.harness.worlds.netns.temporary import JVM_COUNTERS, MACHINE, list_temporary_directories
+from splitbrain.harness.worlds.netns.temporary import (
+    JVM_COUNTERS,
+    MACHINE,
+    is_published,
+    list_temporary_directories,
+)
 
 _PATHS_MAX = 20
 _HARNESS_ENTRIES = ("data", "log", "assertions", "places.jsonl", node_files.MARKER, node_files.JOURNAL)
@@ -55,8 +60,12 @@ def list_unreached_files(
 
 def _is_import(root: str, directory: str, path: str) -> bool:
     """Return whether the file is an unchanged copy of the machine's, which a recent command has caused."""
+    machine = f"{root}{directory}/{MACHINE}"
+    relative = path.removeprefix(f"{directory}/")
+    if is_published(f"{machine}/{relative.partition('/')[0]}"):  # the machine's entry leads to the node's own
+        return False
     with suppress(OSError):
-        original = os.lstat(f"{root}{directory}/{MACHINE}{path.removeprefix(directory)}")
+        original = os.lstat(f"{machine}/{relative}")
         return original.st_mtime_ns == os.lstat(root + path).st_mtime_ns
     return False
 

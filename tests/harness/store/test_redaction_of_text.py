@@ -55,6 +55,7 @@ IN_SOURCES = [
     'command = ["server", "--token", "hunter2"]',
     '{"acl": {"tokens": {"agent": "hunter2"}}}',
     "<password>hunter2</password>",
+    '<wsse:Password Type="PasswordText">hunter2</wsse:Password>',
     "curl -u admin:hunter2 http://db",
     "mariadb -u shop -phunter2 -e 'select 1'",
     "redis-cli -a hunter2 ping",

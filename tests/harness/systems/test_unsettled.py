@@ -71,7 +71,10 @@ def test_start_up_waits_for_a_slow_query_and_repeats_one_that_hangs(tmp_path, se
 @pytest.mark.parametrize(
     ("system", "message"),
     [
-        (Slow(0, result=Unsettled("has no master", "n3")), r"^n3 .*: n3 has no master\n  n3\| started: n3"),
+        (
+            Slow(0, result=Unsettled("has no master", "n3")),
+            r"^n3 .*: n3 has no master\nThe other nodes: .*\n  n3\| started: n3",
+        ),
         (Slow(0, result=Unsettled("is down", "the proxy")), "^n1 .*: the proxy is down"),
         (Slow(3, result=Unsettled("there is no leader")), "60 s: there is no leader"),
         (Slow(0, result=False), "slow has not settled"),

@@ -151,6 +151,6 @@ def test_a_report_shows_no_files_from_outside_its_run(nights: Nights, node: str)
     record = json.loads((run / "test.json").read_text())
     (run / "test.json").write_text(json.dumps(record | {"nodes": [node.format(mine=mine)]}))
     loaded = run_files.load(run)
-    assert not run_files.read_source_and_config_files(loaded)
+    assert not run_files.read_setup_texts(loaded)
     assert not loaded.logs
     assert any("nodes/linked/log is not shown" in warning for warning in loaded.warnings)

@@ -6,6 +6,7 @@ import re
 
 import pytest
 
+from splitbrain.harness.run.secret_sources import _list_dotenv_files
 from splitbrain.harness.store import redaction
 from splitbrain.harness.support.secrecy import Secrets, hide_recent_secrets, process
 from splitbrain.harness.worlds import SetupError
@@ -93,3 +94,11 @@ def test_a_secret_that_looks_like_a_build_is_hidden(word):
     [secret] = re.findall(r"[a-z\d]{32,}", word)
     assert secret not in redaction.redact_argument(word)
     assert secret in redaction.list_argument_secrets([word])
+
+
+def test_files_of_variables_count_under_their_usual_names_and_in_subdirectories(tmp_path):
+    (tmp_path / "config").mkdir()
+    wanted = {tmp_path / name for name in (".env", ".env.local", "prod.env", "config/.env")}
+    for path in (*wanted, tmp_path / "environment.txt"):
+        path.touch()
+    assert {*_list_dotenv_files(tmp_path)} == wanted
