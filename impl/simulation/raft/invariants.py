@@ -308,7 +308,7 @@ class RaftInvariants:
         if known != digest:
             raise self._record_violation(
                 "Equal States",
-                f"after entry {index} the state of {server} is {digest!r}, that of {first} was {known!r}",
+                f"after entry {index} the state of {server} differs from the one that {first} had",
                 servers=(first, server),
                 index=index,
                 expected=known,

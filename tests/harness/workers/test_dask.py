@@ -176,9 +176,12 @@ def test_a_sweep_and_a_hunt_use_both_workers_and_give_a_failure_one_name(
         wait_for(
             lambda: client.run_on_scheduler(lambda dask_scheduler: len(dask_scheduler.client_comms)) == 1
         )
-    for run in (entry.trial_runs[0] for entry in last(tmp_path).entries):
+    runs = [entry.trial_runs[0] for entry in last(tmp_path).entries]
+    for run in runs:
         assert f"\n{run.outcome}: {run.trial.first_symptom}: 4 of 4" in swept
-        assert (tmp_path / "store" / run.folder / "report.html").exists()
+        assert (tmp_path / "store" / run.folder / "history.jsonl").exists()
+    # A trial gets no report if the other one has already told the hunt of the same failure.
+    assert any((tmp_path / "store" / run.folder / "report.html").exists() for run in runs)
 
 
 @pytest.mark.nightly

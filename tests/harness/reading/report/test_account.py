@@ -11,43 +11,17 @@ from splitbrain.harness.history import History
 from splitbrain.harness.reading import report
 from splitbrain.harness.reading.report import issue, overview, run_files, story
 from splitbrain.harness.reading.report.account import build_account
-from splitbrain.harness.reading.report.fault_spans import list_fault_spans
 from splitbrain.harness.reading.report.findings import Finding
 from splitbrain.harness.reading.report.key_log_lines import LINES_MAX, choose_key_lines
-from splitbrain.harness.reading.report.leader_sentences import describe_leaders_during
-from splitbrain.harness.reading.report.leaders import Leaders
 from splitbrain.harness.reading.report.logs import LEVELS, Log
 from splitbrain.harness.store.protocol_trace import ProtocolEvent
+from tests.harness.reading.report.leaderships import NODES, TWO, cut, follow, isolate, lead
 from tests.harness.reading.report.stories import Story
-
-NODES = ("n1", "n2", "n3")
-ONE, TWO = {"": NODES}, {"dc1": ("n1", "n2"), "dc2": ("n3", "n4")}
 
 
 @pytest.fixture
 def run(synthetic, tmp_path):
     return Story(synthetic(10, 3, members=False), tmp_path)
-
-
-def lead(at, node, term):
-    return ProtocolEvent(at, node, role="leader", term=term)
-
-
-def cut(some, others):
-    return [link for a in some for b in others for link in ([a, b], [b, a])]
-
-
-def isolate(run, node, begin, end, *polls, **value):
-    links = cut([node], [one for one in NODES if one != node])
-    run.inject("partition", begin, end, {"leaders": [*map(list, polls)]}, cut=links, **value)
-
-
-def follow(run, steps=(), datacenters=ONE, is_traced=True):
-    """Return the leaders, and for each fault its sentence and its clauses on the leaders."""
-    history = History(run.run.ops())
-    leaders = Leaders(history, datacenters, steps, is_traced=is_traced)
-    spans = list_fault_spans(history, NODES, leaders=leaders)
-    return leaders, [(span.sentence, *describe_leaders_during(leaders, span)) for span in spans]
 
 
 def send(run, fails):

@@ -20,8 +20,8 @@ from splitbrain.harness.records.options import Roles
 from splitbrain.harness.store import ProblemRecord, Results
 from splitbrain.harness.store.protocol_trace import ProtocolEvent
 from splitbrain.harness.verdict import Evidence, Verdict
+from tests.harness.reading.report.leaderships import NODES, follow, isolate, lead
 from tests.harness.reading.report.stories import Story
-from tests.harness.reading.report.test_account import NODES, follow, isolate, lead
 
 
 @pytest.fixture
