@@ -175,14 +175,16 @@ class Attempts:
         return (self.result <= DECLINE) & (self.ended_ns <= end_ns)
 
     def has_error(self, end_ns: int = NEVER_NS) -> NDArray[np.bool_]:
-        return np.logical_and(self.result == ERROR, self.ended_ns <= end_ns)
+        is_error: NDArray[np.bool_] = self.result == ERROR
+        return is_error & (self.ended_ns <= end_ns)
 
     def is_slow(self, end_ns: int = NEVER_NS) -> NDArray[np.bool_]:
         """Return whether each attempt had become slow by `end_ns`, however it ended."""
         return np.minimum(self.ended_ns, end_ns) - self.began_ns > self.patience_ns
 
     def is_unserved(self, end_ns: int) -> NDArray[np.bool_]:
-        return np.logical_or(self.has_error(end_ns), self.is_slow(end_ns) & (self.result != UNCOUNTED))
+        is_counted: NDArray[np.bool_] = self.result != UNCOUNTED
+        return self.has_error(end_ns) | (self.is_slow(end_ns) & is_counted)
 
     def compute_patience_ns(self, least_ns: int = _PATIENCE_NS_MIN) -> int:
         """Return how long a request may wait, if these attempts show the healthy system."""

@@ -8,6 +8,7 @@ import re
 import sys
 from collections.abc import Iterator, Sequence
 from functools import cache
+from itertools import dropwhile
 from pathlib import PurePath
 from traceback import walk_tb
 from types import CodeType, FrameType, TracebackType
@@ -69,7 +70,11 @@ class Violation(AssertionError):
         self.subject = _find_subject(frames)
         """The request, entry or message that the agent was handling, or ""."""
         # Between two steps, the invariant's own frames still give a debugger the agent.
-        self.agent_traceback = _build_traceback(own or frames[1:])
+        self.agent_traceback = _build_traceback(own or [*dropwhile(_is_creating_violation, frames)])
+
+
+def _is_creating_violation(frame: FrameType) -> bool:
+    return frame.f_code.co_filename == __file__ or frame.f_code.co_name == "__init__"
 
 
 def _find_observed_method(frames: Sequence[FrameType]) -> list[Line]:

@@ -76,6 +76,7 @@ def test_a_failed_seed_is_printed_once_with_its_place_and_is_repeated_by_lf(tmp_
     assert "unknown" not in first.stdout and len(first.stdout.splitlines()) <= 40
     stored = tmp_path / "store" / "latest"
     assert json.loads((stored / "violation.json").read_text())["rule"]
+    assert "raise --" not in (stored / "report.html").read_text()
     assert all("Where: n" in (stored / name).read_text() for name in ("issue.md", "report.html"))
     values = [one.get("value") for one in ElementTree.parse(tmp_path / "junit.xml").iter("property")]
     assert "agents-partition: invalid" in [value.splitlines()[0] for value in values]

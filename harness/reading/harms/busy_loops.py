@@ -35,7 +35,7 @@ _START_SECONDS = 5.0
 
 
 def find_busy_loops(
-    account: ServiceAccount, record: SampleRecord, services: Mapping[str, str], speed: int
+    account: ServiceAccount, record: SampleRecord, services: Mapping[str, str], speed: float
 ) -> Iterator[Harm]:
     """Yield a harm for each node with a busy loop. `services` gives equal replicas the same name."""
     usual = {
@@ -109,7 +109,7 @@ def _is_loop(rise: Rise, readings: Sequence[Reading], record: SampleRecord) -> b
 
 
 def _find_loop_during_fault(
-    periods: Sequence[Period], samples: Sequence[Sample], reference: float, speed: int
+    periods: Sequence[Period], samples: Sequence[Sample], reference: float, speed: float
 ) -> tuple[Period, Sequence[Sample]] | None:
     """Return a fault during which a process that was calm became busy, and stayed so, with those samples."""
     previous: Sequence[Sample] = ()

@@ -73,7 +73,7 @@ class Rise(NamedTuple):
         return f"from {self.readings[0].begin:.1f} s to {self.readings[-1].end:.1f} s, {ending}"
 
 
-def list_lasting_rises(readings: Sequence[Reading], speed: int) -> list[Rise]:
+def list_lasting_rises(readings: Sequence[Reading], speed: float) -> list[Rise]:
     """Return the rises that last. The first of the `readings` is the baseline's, and is not high."""
     passing_seconds = 0.0
     candidates: list[tuple[Rise, float]] = []

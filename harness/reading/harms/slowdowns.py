@@ -61,7 +61,7 @@ _STATISTICS = (
 class SlowdownSearch:
     """The search of one run for lasting latency."""
 
-    def __init__(self, history: History, record: SampleRecord, speed: int) -> None:
+    def __init__(self, history: History, record: SampleRecord, speed: float) -> None:
         account = get_service_account(history)
         self._history = history
         self._speed = speed

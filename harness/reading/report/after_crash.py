@@ -1,4 +1,4 @@
-"""Gives a crash as the reason for what a run could not test, in place of advice that cannot help.
+"""Gives a crash or a broken invariant as the reason for what a run could not test, in place of advice.
 
 The checkers see only the history. To them, a cluster with dead nodes looks like a run that was too short.
 """
@@ -17,11 +17,8 @@ _RECOVERY_CHECKERS = ("service", "availability")
 
 def explain_doubts_by_crashes(results: Results) -> Results:
     """Return the results as a report shows them. The outcome and the failures stay."""
-    crashes = [one for one in results.problems if one.kind == "crash" and one.excuse is None]
-    nodes = sorted({one.node for one in crashes if one.node})
-    if results.outcome not in FAILED or not nodes:
+    if results.outcome not in FAILED or (reason := _find_reason(results)) is None:
         return results
-    reason = f"{join_words(nodes)} had crashed"
     doubted = [one for one in results.verdicts if _is_doubt_about_the_test(one)]
     of_recovery = [one for one in results.verdicts if one.checker in _RECOVERY_CHECKERS]
     misleading = {
@@ -36,6 +33,15 @@ def explain_doubts_by_crashes(results: Results) -> Results:
         tested=[sentence for sentence in results.tested if sentence not in misleading],
         untested=[f"The service of the whole cluster until the run's end: {reason}.", *untested],
     )
+
+
+def _find_reason(results: Results) -> str | None:
+    problems = [one for one in results.problems if one.excuse is None]
+    if nodes := sorted({one.node for one in problems if one.kind == "crash" and one.node}):
+        return f"{join_words(nodes)} had crashed"
+    if any(one.kind == "violation" and one.code == "invariant" for one in problems):
+        return "a broken invariant had stopped the run"
+    return None
 
 
 def _reword_verdict(verdict: Verdict, reason: str, misleading: set[str]) -> Verdict:

@@ -18,13 +18,20 @@ def format_place(place: ViolationPlace | None, *, is_brief: bool = False) -> lis
     lines = []
     if stack:
         node = f"{place.node}, " if place.node else ""
-        lines.append(f"Where: {node}{_format_line(stack[0])}: {stack[0].source}")
-        lines += [f"  from {_format_line(line)}: {line.source}" for line in stack[1:]]
+        lines += _format_stack(f"Where: {node}", stack)
     if place.subject:
         lines.append(f"For: {place.subject}")
     for change in changes:
-        lines.append(f"Before: {_format_change(change)}, at {_format_calls(change.stack)}")
+        if is_brief or not change.stack:
+            lines.append(f"Before: {_format_change(change)}, at {_format_calls(change.stack)}")
+        else:
+            lines += _format_stack(f"Before: {_format_change(change)}, at ", change.stack)
     return lines
+
+
+def _format_stack(start: str, stack: Sequence[SourceLine]) -> list[str]:
+    first, *callers = (f"{_format_line(line)}: {line.source}" for line in stack)
+    return [f"{start}{first}", *(f"  from {caller}" for caller in callers)]
 
 
 def _format_change(change: StateChange) -> str:

@@ -481,8 +481,9 @@ class NetnsCluster(GoroutineHolds, CallWatching):
             "named": self._named,
             "user_opened": self._opened,
             "projects": self._projects,
-            "changes": self._changes.path if self._changes else None,
         }
+        if self._changes is not None:
+            specs[0]["changes"] = self._changes.path
         try:
             space_error = await self._hub.send_request_for_result(
                 {"op": "boot", "parent": os.getpid(), "nodes": specs, "hosts": str(names)}

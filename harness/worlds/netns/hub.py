@@ -100,7 +100,7 @@ class NodeSpec(TypedDict):
     """The part of `opened` that `--share` names."""
     projects: NotRequired[Sequence[str]]
     """The directories of which `netns.project_copy` copies a part."""
-    changes: NotRequired[str | None]
+    changes: NotRequired[str]
     """The path of the run's `ChangesDirectory`, if it has one."""
     shared: NotRequired[Sequence[str]]
     """The temporary directories, and their entries, that it takes from the run's copy of the files."""

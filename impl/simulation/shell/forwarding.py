@@ -177,9 +177,12 @@ class ForwardingObserver:
         try:
             reply = yield
             is_too_stale = not forwarded and 0 < options.max_stale_ns < reply.last_contact_ms * 1_000_000
-            if is_too_stale or handling.reply not in (None, reply):
-                text = f"returns a changed or outdated reply to a {handling}"
-                self._subject.report("Faithful Forwarding", text)
+            if is_too_stale:
+                allowed_ms = options.max_stale_ns // 1_000_000
+                age = f"{reply.last_contact_ms} ms old, although max_stale is {allowed_ms} ms"
+                self._subject.report("Faithful Forwarding", f"returns a reply that is {age}, to a {handling}")
+            elif handling.reply not in (None, reply):
+                self._subject.report("Faithful Forwarding", f"changes the reply to a {handling}")
         except RequestFailed as error:
             self._check_failure(handling, error)
         finally:

@@ -77,10 +77,10 @@ def test_a_broken_promise_outlasts_the_bound_and_ends_the_turns(tmp_path):
 
 @pytest.mark.nightly
 @pytest.mark.usefixtures("real_processes")
-def test_a_store_that_never_fails_over_gets_the_bound_and_a_note(tmp_path):
+def test_a_store_that_never_fails_over_gets_the_bound_and_no_verdict(tmp_path):
     plan = "kill[target=n1 duration=4 until=takeover],kill[target=n2 duration=4 until=takeover]"
     found = get_only_run(run_test(tmp_path, f"--system={write_file(tmp_path, '')}", f"--nemesis={plan}"))
-    assert found["outcome"] == "valid", found["summary"]
+    assert found["outcome"] == "unknown", found["summary"]  # replicas must show a takeover
     assert [sorted(fault.nodes) for fault in list_faults(found)] == [["n1"], ["n2"]]
     assert "No failover was seen while n1 was dead" in read_verdicts(found)
 
