@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from splitbrain.harness.store.violation import SourceLine, StateChange, ViolationPlace
 
-_BRIEF_FRAMES, _BRIEF_CHANGES = 4, 4
+_BRIEF_FRAMES, _BRIEF_CHANGES = 4, 6
 
 
 def format_place(place: ViolationPlace | None, *, is_brief: bool = False) -> list[str]:
