@@ -132,6 +132,7 @@ exec {STORE} .
     assert found["outcome"] == "valid", found["summary"]
 
 
+@pytest.mark.alone  # a node imports the files that other tests write to /tmp meanwhile
 def test_the_files_outside_the_disk_are_listed_for_the_node_that_may_have_written_them(tmp_path, monkeypatch):
     for name in ("project/db", "shared", "nodes"):
         (tmp_path / name).mkdir(parents=True)
