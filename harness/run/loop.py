@@ -31,30 +31,23 @@ Theory of operation
 The simulator's invariants, or an online checker, may find a broken promise during the run. The run then stops
 at once, lets the user inspect the cluster (`inspect`), and continues with the close.
 
-If anything else ends the main phase early, such as Ctrl-C or a failed injection, the heal still follows. Only
-a second Ctrl-C skips it, and the world is shut down even then. The cut-off of a hunt's trial
-(`harness.workers.cutoff`) skips it too, unless the nodes outlive the run.
+If anything else ends the main phase early, such as a failed injection, the heal still follows.
+`harness.run.interruptions` handles Ctrl-C and the cut-off of a hunt's trial.
 """
 
 from __future__ import annotations
 
 import asyncio
-import signal
-import time
-from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
+from collections.abc import Callable, Coroutine, Mapping, Sequence
+from contextlib import AbstractContextManager, closing, nullcontext, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Protocol
 
-import msgspec
-
-from splitbrain.harness import store
 from splitbrain.harness.errors import ErrorCode, describe_exception
 from splitbrain.harness.history import NEMESIS, Op
 from splitbrain.harness.records.finding_rules import get_finding_rules
 from splitbrain.harness.records.options import map_services
-from splitbrain.harness.records.run import CUT_OFF
 from splitbrain.harness.run import capacity, dependencies
 from splitbrain.harness.run.assertions import enable_assertions
 from splitbrain.harness.run.crowding import CpuLoadMonitor
@@ -65,25 +58,21 @@ from splitbrain.harness.run.exit_watch import ExitWatch
 from splitbrain.harness.run.exits import CrashTracker, will_restart
 from splitbrain.harness.run.final_phase import HasLongFinalPhase
 from splitbrain.harness.run.harm_watch import HarmWatch
-from splitbrain.harness.run.last_wait import may_finish_wait
-from splitbrain.harness.run.lateness import note_busy_switch
+from splitbrain.harness.run.interruptions import Interruptions
 from splitbrain.harness.run.measured_writes import MeasuredWrites
 from splitbrain.harness.run.phases import PhaseRunner, get_burst_size
 from splitbrain.harness.run.probe_restarts import report_probe_restarts
 from splitbrain.harness.run.problems import Problem, Problems
 from splitbrain.harness.run.recorder import Recorder, UnwritableHistory
+from splitbrain.harness.run.run_files import RunFiles
 from splitbrain.harness.run.sampling import Sampler
 from splitbrain.harness.run.secret_sources import SecretCollector
 from splitbrain.harness.run.setup_errors import iter_latest_errors
-from splitbrain.harness.run.setup_record import get_description, write_setup_record
+from splitbrain.harness.run.setup_record import get_description
 from splitbrain.harness.run.speed import accelerate_cluster, list_speed_problems
 from splitbrain.harness.run.startup import start_system
 from splitbrain.harness.run.turns import compute_longest_cycle_seconds
-from splitbrain.harness.store import StoreError, calls, samples
-from splitbrain.harness.store import protocol_trace as protocol
 from splitbrain.harness.store.chosen_load import record_chosen_load, record_recovery_bound
-from splitbrain.harness.store.run_directory import UNFINISHED
-from splitbrain.harness.store.violation import VIOLATION_FILE, ViolationPlace, write_violation
 from splitbrain.harness.systems import LEADER_SECONDS
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.declared import list_third_party_nodes
@@ -91,12 +80,9 @@ from splitbrain.harness.systems.described.system import DescribedSystem
 from splitbrain.harness.systems.readiness import is_running_or_restarting
 from splitbrain.harness.systems.waiting import note_waiting, show_waiting
 from splitbrain.harness.test import OnlineChecker, Test
-from splitbrain.harness.workers import cutoff
-from splitbrain.harness.workers.expectation import describe_phase
 from splitbrain.harness.workers.pace import RunPace
 from splitbrain.harness.worlds import (
     Cluster,
-    ClusterOfExistingNodes,
     Exit,
     InjectionError,
     PackageInstallingWorld,
@@ -106,8 +92,7 @@ from splitbrain.harness.worlds import (
     WorldWithLazyFaultSetup,
     WorldWithSystemOptions,
 )
-from splitbrain.harness.worlds.capabilities import REQUEST_FAULTS
-from splitbrain.harness.worlds.cluster import CallWatchingCluster, SamplingCluster
+from splitbrain.harness.worlds.cluster import SamplingCluster
 from splitbrain.harness.worlds.errors import BEFORE_WORKLOAD, InvariantReport
 from splitbrain.harness.worlds.instants import VirtualTimeLoop
 from splitbrain.harness.worlds.services import WorldWithServices
@@ -259,7 +244,6 @@ class _TestRunner:
         self.observer = observer
         self.followers = followers
         self.inspect = inspect
-        self.inspection: asyncio.Task[None] | None = None
         self.problems = Problems(list_third_party_nodes(test.system, test.options))
         self.collector = SecretCollector(test, directory)
         self.exits = CrashTracker(test.system.log_patterns, self.collector.secrets)
@@ -277,11 +261,9 @@ class _TestRunner:
         self._reached_speed = 1
         self._measured_writes = MeasuredWrites()
         self._sampler: Sampler | None = None
-        self._cuttable: asyncio.Task[Any] | None = None
-        """The run's task, while the cut-off may end it."""
-        self._cancelled: asyncio.Task[Any] | None = None
-        """The same, once the cut-off has cancelled it."""
-        self._pace = self._create_pace()
+        self.pace = self._create_pace()
+        self._files = RunFiles(directory, self.problems)
+        self._interruptions = Interruptions(self)
 
     def _create_pace(self) -> RunPace:
         test = self.test
@@ -297,10 +279,9 @@ class _TestRunner:
         recorder = Recorder(
             self.directory / "history.jsonl", on_event=self._on_event, on_error=self._on_history_write_error
         )
-        with suppress(OSError):  # writing the history reports a full disk
-            (self.directory / UNFINISHED).touch()
+        self._files.mark_unfinished()
         try:
-            with self._handle_ctrl_c(), self._watch_cutoff():
+            with self._interruptions.handle_ctrl_c(self._on_stopping), self._interruptions.watch_cutoff():
                 await self._run_on_cluster(recorder)
         finally:
             recorder.close()
@@ -309,7 +290,7 @@ class _TestRunner:
                 recorder.counts, self.errors, self._error_codes
             )
         if all(one.kind in ("logged", "untested") for one in self.problems):
-            (self.directory / UNFINISHED).unlink(missing_ok=True)
+            self._files.mark_finished()
         problems = (*self.problems, *list_speed_problems(self._reached_speed))
         return RunLoopResult(recorder.counts, problems, recorder.now() / 1e9)
 
@@ -321,7 +302,8 @@ class _TestRunner:
             self._setup_status = BEFORE_WORKLOAD
         try:
             configure_world(self.world, self.test)
-            cluster = await self.world.open(self.test.nodes, self._make_nodes_directory(), self.test.seed)
+            nodes_directory = self._files.create_nodes_directory(self.test)
+            cluster = await self.world.open(self.test.nodes, nodes_directory, self.test.seed)
             cluster.on_exit(lambda exit_: self._record_node_exit(cluster, exit_, recorder))
             cluster.on_violation(self._on_violation)
             try:
@@ -347,8 +329,8 @@ class _TestRunner:
                 self._measured_writes.report_missing_writes(self.test, self.problems)
             except StoppedAtViolation:
                 pass  # the violation is among the problems already
-            self._cuttable = None
-            await self._write_calls(cluster, recorder)
+            self._interruptions.ignore_cutoff()
+            await self._files.write_calls(cluster, recorder)
             await self._pause_for_inspection(cluster)
         # after the set-up, the interpreter handles InjectionError
         except (SetupError, InjectionError) as error:
@@ -356,24 +338,22 @@ class _TestRunner:
             message = self.exits.add_restarts_to_message(str(error))
             self.problems.add("setup", message, code=code, status=self._setup_status)
         finally:
-            self._spare_from_cutoff()
-            self._end_sampling()
+            self._interruptions.protect_shutdown()
+            if self._sampler is not None:
+                self._files.write_samples(self._sampler.stop())
             self._begin_phase("close")
             self.collector.update(cluster)
             if cluster is not None:
                 self.exits.report_crashes(cluster, self.problems)
                 self._report_probe_restarts(cluster, recorder)
                 dependencies.mark_failures(self.test, cluster, self.problems, unready)
-                self._write_protocol_trace(cluster, recorder)
+                self._files.write_protocol_trace(self.test, cluster, recorder)
                 try:
                     await self._close_cluster(cluster, recorder)
                 except SetupError as error:  # the user has to know that something was left behind
                     self.problems.add("setup", str(error))
                 self.collector.update(cluster)  # some worlds fetch the nodes' files as they close
-                try:
-                    write_setup_record(self.directory, self.test, cluster, self.collector.secrets)
-                except (StoreError, OSError) as error:
-                    self.problems.add("store", str(error))
+                self._files.write_setup(self.test, cluster, self.collector.secrets)
 
     async def _close_cluster(self, cluster: Cluster, recorder: Recorder) -> None:
         try:
@@ -396,31 +376,12 @@ class _TestRunner:
                 system=self.test.system,
             )
 
-    async def _write_calls(self, cluster: Cluster, recorder: Recorder) -> None:
-        if REQUEST_FAULTS in cluster.capabilities and isinstance(cluster, CallWatchingCluster):
-            try:
-                record = await cluster.fetch_calls(asyncio.get_running_loop().time() - recorder.now() / 1e9)
-                calls.write(self.directory, msgspec.convert(record, calls.CallRecord))
-                note_busy_switch(self.problems, record.get("switch_load", 0.0))
-            except (OSError, InjectionError) as error:
-                self.problems.add("store", f"{calls.FILE}: {error}")
-
-    def _write_protocol_trace(self, cluster: Cluster, recorder: Recorder) -> None:
-        """Write the trace of the nodes' protocol steps for the report, if the world or the adapter has
-        one."""
-        witnesses = [
-            one for one in (cluster, self.test.system) if isinstance(one, protocol.ProtocolTraceSource)
-        ]
-        if steps := [step for witness in witnesses for step in witness.list_protocol_events()]:
-            began = asyncio.get_running_loop().time() - recorder.now() / 1e9
-            try:
-                protocol.write(self.directory, steps, began)
-            except OSError as error:  # the cluster must still be shut down
-                self.problems.add("store", f"{protocol.FILE}: {error.strerror}")
+    def _on_stopping(self) -> None:
+        self.observer.on_phase("stopping")
 
     def _begin_phase(self, phase: str) -> None:
         self.phase = phase
-        self._pace.on_phase(phase)
+        self.pace.on_phase(phase)
         self.observer.on_phase(phase)
         if self._sampler is not None:
             self._sampler.on_phase(phase)
@@ -435,25 +396,7 @@ class _TestRunner:
         if broken is None or self.inspect is None:
             return
         self._begin_phase("inspect")
-        self.inspection = asyncio.create_task(self.inspect(broken.message, cluster))
-        try:
-            await asyncio.wait([self.inspection])
-            if not self.inspection.cancelled():
-                self.inspection.result()
-        finally:
-            self.inspection.cancel()
-            self.inspection = None
-
-    def _make_nodes_directory(self) -> Path:
-        directory = self.directory / "nodes"
-        try:
-            if self.test.resumption is None:
-                directory.mkdir()
-            else:
-                self.test.resumption.create_nodes_directory(directory)
-        except OSError as error:
-            raise UnwritableHistory(f"{directory}: {error.strerror}") from error
-        return directory
+        await self._interruptions.run_inspection(self.inspect(broken.message, cluster))
 
     def _show_progress_of_setup(self, cluster: Cluster) -> AbstractContextManager[None]:
         # A timer of ours would change a simulated run.
@@ -487,7 +430,7 @@ class _TestRunner:
         if isinstance(system := self.test.system, DescribedSystem):  # its set-up may have raised the bounds
             bound = system.get_max_recovery_seconds(self.test.options)
             record_recovery_bound(self.directory, bound, system.bound_origins)
-            self._pace = self._create_pace()
+            self.pace = self._create_pace()
 
     async def _choose_load(self, cluster: Cluster) -> None:
         test = self.test
@@ -508,7 +451,8 @@ class _TestRunner:
         )
 
     def _begin_history(self, cluster: Cluster, speed: ClusterTimeScale, recorder: Recorder) -> None:
-        self._record_cluster_start_time(speed, recorder)
+        if not self.test.is_simulated:
+            self._files.write_cluster_start_time(speed, recorder)
         self._measured_writes.record_submissions(self.test, recorder)
         if self.test.resumption is None:  # a crash image has no time before the faults to compare with
             self.exits.record_healthy_start(cluster)
@@ -526,14 +470,6 @@ class _TestRunner:
             message = "`failing_findings` and `ignored_findings` apply only to real processes."
             self.problems.add("untested", message, code="not-sampled")
 
-    def _end_sampling(self) -> None:
-        if self._sampler is None:
-            return
-        try:
-            samples.write(self.directory, self._sampler.stop())
-        except OSError as error:  # the cluster must still be shut down
-            self.problems.add("store", f"{samples.FILE}: {error.strerror}")
-
     async def _record_system_version(self, cluster: Cluster) -> None:
         """Ask the system for its version, and add it to the run's record."""
         system = self.test.system
@@ -546,24 +482,15 @@ class _TestRunner:
             self.problems.add_harness_bug(f"asking {system.name} for its version: {describe_exception(bug)}")
             return
         if version:
-            with suppress(StoreError):  # writing the history reports a full disk
-                store.record_system_version(self.directory, version)
+            self._files.write_system_version(version)
 
-    def _record_cluster_start_time(self, speed: ClusterTimeScale, recorder: Recorder) -> None:
-        """Store what the cluster's clock showed when the history began. The report aligns the logs by it."""
-        if not self.test.is_simulated:
-            began_ns = speed.to_cluster_ns(time.time_ns()) - recorder.now()
-            with suppress(StoreError):  # writing the history reports a full disk
-                store.record_cluster_start_time(self.directory, began_ns)
-
-    # --- Failures and interruptions ------------------------------------------------------------------
+    # --- Events and failures -------------------------------------------------------------------------
 
     def _on_event(self, event: Op) -> None:
         self.exits.record_event(event, None if self.phases is None else self.phases.cluster)
         self.collector.add_saved_values()
-        self._pace.on_event(event.time / 1e9, is_fault=event.process == NEMESIS)
-        if self._cuttable is not None and cutoff.has_passed():
-            asyncio.get_running_loop().call_soon(self._cut_off)
+        self.pace.on_event(event.time / 1e9, is_fault=event.process == NEMESIS)
+        self._interruptions.check_cutoff()
         self.observer.on_event(event)
         if self.phases is not None:
             self.phases.on_event(event)
@@ -595,16 +522,10 @@ class _TestRunner:
         if isinstance(what, InvariantReport):
             self.problems.add("violation", str(what), code="invariant", node=what.node, detail=what.invariant)
             if what.place is not None:
-                self._write_place(what.place)
+                self._files.write_violation_place(what.place)
         else:
             self.problems.add("violation", what, code="invariant", detail=what.partition(":")[0])
         self._stop_at_violation()
-
-    def _write_place(self, place: Mapping[str, Any]) -> None:
-        try:
-            write_violation(self.directory, msgspec.convert(place, ViolationPlace))
-        except OSError as error:
-            self.problems.add("store", f"{VIOLATION_FILE}: {error.strerror}")
 
     def _stop_at_violation(self) -> None:
         if self.phases is not None:
@@ -630,65 +551,3 @@ class _TestRunner:
         )
         if is_final and self.phases is not None:  # the image has failed, so the recovery need not time out
             self.phases.driver.abandon()
-
-    @contextmanager
-    def _watch_cutoff(self) -> Iterator[None]:
-        """Let the cut-off end the block, by a cancellation or by StoppedAtViolation."""
-        loop, self._cuttable = asyncio.get_running_loop(), asyncio.current_task()
-        # The loop's own timers follow --speed. In virtual time, the next event notices the cut-off.
-        alarm = cutoff.call_at_cutoff(lambda: loop.call_soon_threadsafe(self._cut_off))
-        try:
-            with nullcontext() if isinstance(loop, VirtualTimeLoop) else alarm:
-                yield
-        except asyncio.CancelledError:
-            if self._cancelled is None or self._cancelled.cancelling():
-                raise
-
-    def _cut_off(self) -> None:
-        if self._cuttable is not None and may_finish_wait(self.phases):
-            return
-        task, self._cuttable = self._cuttable, None
-        if task is None:
-            return
-        self._pace.on_cutoff()
-        self.problems.add("interrupted", f"The budget ran out {describe_phase(self.phase)}", code=CUT_OFF)
-        if self.phases is not None and isinstance(self.phases.cluster, ClusterOfExistingNodes):
-            self.phases.stop()
-            return
-        self._cancelled = task
-        task.cancel()
-        if self.phases is not None:
-            self.phases.driver.abandon()
-
-    def _spare_from_cutoff(self) -> None:
-        self._cuttable = None
-        if self._cancelled is not None:
-            self._cancelled.uncancel()  # the shutdown has timeouts of its own
-
-    @contextmanager
-    def _handle_ctrl_c(self) -> Iterator[None]:
-        """Handle Ctrl-C within a block: the first ends the run gracefully, and the second cancels it."""
-        loop = asyncio.get_running_loop()
-        task = asyncio.current_task()
-        assert task is not None
-
-        def on_sigint() -> None:
-            if self.inspection is not None:
-                self.inspection.cancel()
-                return
-            if self.phases is None or self.problems.has_kind("interrupted"):
-                task.cancel()
-                return
-            self.observer.on_phase("stopping")
-            self.problems.add("interrupted", "stopped before its time was over", code="stopped")
-            self.phases.stop()
-
-        try:
-            loop.add_signal_handler(signal.SIGINT, on_sigint)
-        except (ValueError, RuntimeError, NotImplementedError):
-            yield  # not the main thread, or a loop without signals: the caller handles Ctrl-C
-            return
-        try:
-            yield
-        finally:
-            loop.remove_signal_handler(signal.SIGINT)

@@ -22,7 +22,7 @@ from importlib.metadata import entry_points
 _WRITERS = {
     "reading.report": "write",
     "reading.index": "update_or_print_error",
-    "run.loop": "write_setup_record",
+    "run.run_files": "write_setup_record",
 }
 _ALLOCATIONS_PER_COLLECTION = 100_000
 
