@@ -26,7 +26,8 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
-from benchmarks.targets.comparison import CHECKOUT, MeasurementFailed, export_commit, run_python
+from benchmarks.targets.comparison import CHECKOUT, MeasurementFailed, export_commit
+from benchmarks.targets.warm_up import warm_up
 from splitbrain.harness import store
 from splitbrain.harness.store import night_files
 
@@ -39,15 +40,6 @@ _PARTS = {b"fork_server": "workers", b"netns.hub": "hub and inits", b"client_hos
 """The parts of the harness, by a word of their command lines. The inits include FUSE and the tracer."""
 _COUNTS = ("runs", "passed", "operations", "faults")
 _TIMES = ("wall", "system", *_PARTS.values(), "other", "harness")
-WARM_UP = """
-import compileall, sys, time
-from splitbrain.harness.execution.warmup import CheckerWarmUpProcess
-for name in "splitbrain", "harness", "checkers", "nemesis", "workloads":
-    compileall.compile_dir(name, quiet=2)
-process = CheckerWarmUpProcess(sys.argv[1:])
-while process.is_running():
-    time.sleep(0.1)
-"""
 _WITHOUT_RERUNS = """
 from splitbrain.harness.cli import main
 from splitbrain.harness.campaigns.night import scheduler, work
@@ -116,7 +108,7 @@ def _find_part(command: bytes) -> str | None:
 
 def measure_hunt(tree: Path, trials: Sequence[Trial], jobs: int, root: Path) -> Mapping[str, float]:
     """Run trials of one system with a source tree, in the store `root`. Raises MeasurementFailed."""
-    run_python(tree, "-c", WARM_UP, *{trial["workload"] for trial in trials})
+    warm_up(tree, {trial["workload"] for trial in trials})
     directory = store.create_timestamped_directory(root / night_files.FOLDER)
     write_unfinished_hunt(directory, trials)
     command = [*SPLITBRAIN, "hunt", "--resume", f"--jobs={jobs}", f"--store={root}"]

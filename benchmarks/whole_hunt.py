@@ -25,8 +25,8 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from benchmarks.targets.comparison import CHECKOUT, MeasurementFailed, run_python
-from benchmarks.trial_cost import WARM_UP
+from benchmarks.targets.comparison import CHECKOUT, MeasurementFailed
+from benchmarks.targets.warm_up import warm_up
 from splitbrain import workloads
 from splitbrain.harness.crash_images.points import TORN
 from splitbrain.harness.crash_images.quick import SIGNS
@@ -47,7 +47,7 @@ _NO_PLACES = (*SIGNS, "posix", "turn", "unjudged")
 def measure_hunt(checkout: Path, root: Path, options: Sequence[str]) -> dict[str, object]:
     """Run a hunt in the store `root`, with its output on standard error. Raises MeasurementFailed."""
     print("compiling", file=sys.stderr, flush=True)
-    run_python(checkout, "-c", WARM_UP, *workloads.get_workload_class_paths())
+    warm_up(checkout, workloads.get_workload_class_paths())
     command = [sys.executable, "-P", "-m", "splitbrain.harness.cli", "hunt", *options, f"--store={root}"]
     environment = {**os.environ, "PYTHONPATH": str(checkout), "PYTHONDONTWRITEBYTECODE": ""}
     began, peak = time.monotonic(), 0

@@ -20,8 +20,8 @@ from benchmarks.targets.comparison import (
     MeasurementFailed,
     Setup,
     export_commit,
-    run_python,
 )
+from benchmarks.targets.warm_up import warm_up
 from splitbrain.harness.store import EXIT_CODES, FAILED
 
 BUGS = (
@@ -54,14 +54,7 @@ print(main(["sweep", "--budget=60min", "--fail-fast", "--jobs=1", *options]))
 """
 """Sweeps from a given first seed, and prints the exit code. Unlike a default sweep, `--seeds` would give all
 workloads the same seeds."""
-_COMPILE_CHECKERS = """
-import time
-from splitbrain.harness.execution.warmup import CheckerWarmUpProcess
-
-process = CheckerWarmUpProcess(["register", "set", "session", "append", "wr"])
-while process.is_running():
-    time.sleep(0.1)
-"""
+_WORKLOADS = ("register", "set", "session", "append", "wr")
 
 
 def compare_sweeps(
@@ -70,7 +63,7 @@ def compare_sweeps(
     """Yield a row for each bug and seed, and then their sum, which decides the target."""
     trees = CHECKOUT, export_commit(_RELEASE, setup.scratch)
     for tree in trees:
-        _warm_up(tree)
+        warm_up(tree, _WORKLOADS)
     pairs = []
     for seed in seeds:
         for bug in bugs:
@@ -80,13 +73,6 @@ def compare_sweeps(
     now, before = zip(*pairs, strict=True)
     misses = f"{now.count(MISS_SECONDS)} misses against {before.count(MISS_SECONDS)}"
     yield Comparison(f"all {len(pairs)} sweeps, with {misses}", "s", sum(now), sum(before), _RELEASE, 2)
-
-
-def _warm_up(tree: Path) -> None:
-    """Compile the sources and the checkers, which a machine does only once."""
-    packages = ("harness", "checkers", "impl", "nemesis", "workloads")
-    run_python(tree, "-m", "compileall", "-q", *(f"splitbrain/{name}" for name in packages))
-    run_python(tree, "-c", _COMPILE_CHECKERS)
 
 
 def _measure_search(tree: Path, bug: str, seed: int, scratch: Path) -> float:

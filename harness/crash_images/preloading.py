@@ -12,7 +12,7 @@ _SAMPLE_EVENTS = 400
 
 
 def prepare_workers(job: ImageJob, *, loads_kernels: bool) -> None:
-    """Set `loads_kernels` only if the recorded run has compiled them. The workers then share their memory."""
+    """Load what the checks need. With `loads_kernels`, the workers also share the cached kernels."""
     start_hub_server()
     preload_modules(job)
     recording = job.read_recording()
@@ -21,7 +21,7 @@ def prepare_workers(job: ImageJob, *, loads_kernels: bool) -> None:
         fault.is_custom for fault in record.plan.faults
     )
     if loads_kernels and not has_user_code:
-        dispatch.disable_interpreter()
+        dispatch.prefer_cached_kernels()
         history = History.read(recording.directory / "history.jsonl", keep=False)
         sample = History(history.ops[:_SAMPLE_EVENTS])
         for checker in checker_assembly.build_in_process_checkers(assembly.build_test(record)):

@@ -1,7 +1,7 @@
 """A run in the store, from its record to its report.
 
-`warmup` compiles the checkers' Numba functions in the background during a hunt. CI publishes only reports, so
-`restoration` restores a run's directory from its report before a command reads it.
+CI publishes only reports, so `restoration` restores a run's directory from its report before a command
+reads it.
 
 `keep`, proofs and the shrinker start their reruns in `pool`. A hunt's reruns, and those without an open
 failure's faults, stay in the worker that has their trial, so that they obey its budget and `--jobs`.
@@ -14,5 +14,5 @@ from splitbrain.harness.execution.stored import Destination as Destination
 from splitbrain.harness.execution.stored import has_not_passed as has_not_passed
 from splitbrain.harness.execution.stored import run_in_store as run_in_store
 from splitbrain.harness.execution.stored import run_once_in_store as run_once_in_store
+from splitbrain.harness.execution.supervisors import TerminalSupervisor as TerminalSupervisor
 from splitbrain.harness.execution.supervisors import TestSupervisor as TestSupervisor
-from splitbrain.harness.execution.supervisors import TrialSupervisor as TrialSupervisor

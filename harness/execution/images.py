@@ -92,7 +92,7 @@ def create_image_pool(*, has_fixed_jobs: bool = False) -> LocalPool:
         cores=min(_TRIAL_CORES, 0.6 * cores),
         memory_bytes=_MEMORY_BYTES_PER_CORE * cores * (1 if is_worker() else 2),
         jobs_per_process=_JOBS_PER_PROCESS,
-        preload=partial(prepare_workers, loads_kernels=dispatch.prefers_compiled_code()),
+        preload=partial(prepare_workers, loads_kernels=dispatch.prefers_cached_kernels()),
         imports_main=not is_worker(),
     )
 

@@ -95,7 +95,7 @@ def run_once_in_store(
         except KeyboardInterrupt:
             _print_what_was_missing(directory, supervisor)
             raise
-        with supervisor.watch_compilation(run):
+        with supervisor.watch_checkers(run):
             if not destination.review(checked.history, checked.results):
                 store.write_results(directory, checked.results)
                 return directory, checked.results

@@ -114,9 +114,6 @@ class TerminalSupervisor(Supervisor):
                     progress.print_line(f"{one.name} stopped checking during the run: {one.gave_up}")
 
     def watch_checkers(self, run: Run) -> AbstractContextManager[None]:
-        return self.watch_compilation(run)
-
-    def watch_compilation(self, run: Run) -> AbstractContextManager[None]:
         """Return the context for code that may have to compile kernels: the checkers and the report."""
         return show_compilation_progress(run.record.name, self.terminal)
 
@@ -128,14 +125,3 @@ class TestSupervisor(TerminalSupervisor):
     __test__ = False
 
     is_one_of_many: bool = field(default=False, kw_only=True)
-
-
-class TrialSupervisor(TerminalSupervisor):
-    """The supervisor of one of many parallel runs. Only one of them at a time may compile the checkers."""
-
-    @contextmanager
-    def watch_checkers(self, run: Run) -> Iterator[None]:
-        from splitbrain.harness.execution.warmup import hold_compilation_lock_if_needed
-
-        with super().watch_checkers(run), hold_compilation_lock_if_needed(run.record.workload):
-            yield

@@ -85,11 +85,6 @@ def _remove_brackets(blocks: Iterator[bytes]) -> Iterator[bytes]:
     yield last[:-1] + b"\n"
 
 
-def load_kernel() -> None:
-    """Compile the reader's kernel, or load it from the cache."""
-    ChunkReader(Path(), "json", "")._split(b"")
-
-
 class _Chunk(NamedTuple):
     is_record: NDArray[np.bool_]
     """For each line, whether it is not blank."""

@@ -53,7 +53,7 @@ from splitbrain.harness.history.roles import ROLES
 from splitbrain.harness.history.stored import pause_garbage_collection
 from splitbrain.harness.history.writers import WRITERS, write_edn
 from splitbrain.harness.limits import LimitExceeded
-from splitbrain.harness.support.kernels.dispatch import get_interpreter_budget, put_off_parser
+from splitbrain.harness.support.kernels.dispatch import get_interpreter_budget
 
 __all__ = [
     "WRITERS",
@@ -197,10 +197,8 @@ def _parse_in_chunks(
     is_enclosed = format_.name != "csv" and text.startswith(b"[", format_.start)
     if format_.name != "csv" and not is_enclosed and not _RECORD_LINE.match(text, format_.start):
         return None
-    from splitbrain.harness.history import chunks, tokens  # small files need no threads
+    from splitbrain.harness.history import chunks  # small files need no threads
 
-    if put_off_parser(tokens.split_lines, size, _BYTES_PER_SECOND[format_.name], chunks.load_kernel):
-        return None
     file.seek(len(head) - len(text) + format_.start)
     reader = chunks.ChunkReader(path, format_.name, format_.separator)
     try:

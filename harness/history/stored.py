@@ -11,7 +11,6 @@ from abc import abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
-from functools import partial
 from itertools import chain, islice
 from pathlib import Path
 from typing import overload
@@ -37,11 +36,9 @@ from splitbrain.harness.history.op import (
     decode_lines,
 )
 from splitbrain.harness.limits import LimitExceeded
-from splitbrain.harness.support.kernels.dispatch import put_off_parser
 
 _SCAN_BYTES = 4 << 20
 """The file size from which the compiled scanner saves more time than it takes to load."""
-_DECODER_BYTES_PER_SECOND = 40e6
 _HEAD_ROWS = 10_000
 _BLOCK_ROWS = 2000
 _SINGLE_ROWS_MAX = 2000
@@ -244,15 +241,12 @@ def _decode_event(path: Path, line_number: int, line: bytes) -> Op:
 def _scan_events(path: Path, body: bytes, inspect: Inspect | None = None) -> EventData | None:
     """Parse the lines with the fast compiled scanner. Unusual lines go through the JSON decoder instead.
 
-    Return None if so many lines are unusual that decoding the whole file is faster, or if the scanner is
-    not worth compiling.
+    Return None if so many lines are unusual that decoding the whole file is faster.
     """
     from splitbrain.harness.history import (
         lines,  # numba takes longer to import than a small history to decode
     )
 
-    if put_off_parser(lines._scan_lines, len(body), _DECODER_BYTES_PER_SECOND, partial(lines.scan, b"")):
-        return None
     scanned, names = lines.scan(body)
     odd = np.flatnonzero(~scanned.plain).tolist()
     if len(odd) > 1000 + len(scanned.plain) // 20:

@@ -96,11 +96,19 @@ def serve_jobs() -> None:
             _import_main_module(main_module)
             job = pickle.loads(pickled)
             job.run(send_update)
+            _compile_interpreted_kernels()
             is_busy.clear()
             send(None if job.is_process_reusable() else RETIRE)
     except KeyboardInterrupt:  # dies as Python would, but without a traceback
         signal.signal(signal.SIGINT, signal.SIG_DFL)
         signal.raise_signal(signal.SIGINT)
+
+
+def _compile_interpreted_kernels() -> None:
+    """Start the background compiler now. Later jobs need its code, and a fork runs no exit handlers."""
+    # The module is loaded only once a kernel was missing from the cache.
+    if deferred := sys.modules.get("splitbrain.harness.support.kernels.deferred"):
+        deferred.start_compiling()
 
 
 def _redirect_output(path: str) -> None:

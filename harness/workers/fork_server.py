@@ -133,10 +133,6 @@ def _run_worker(descriptors: list[int]) -> None:
         os.dup2(descriptor, number)
         os.close(descriptor)
     child.serve_jobs()
-    if deferred := sys.modules.get(
-        "splitbrain.harness.support.kernels.deferred"
-    ):  # a fork runs no exit handlers
-        deferred.start_compiling()
 
 
 def _call_in_fork(function: Callable[[list[int]], None], descriptors: list[int]) -> int:

@@ -125,11 +125,6 @@ def die_with_parent() -> None:
     prctl(_PR_SET_PDEATHSIG, int(signal.SIGKILL))
 
 
-def send_sigcont_on_parent_exit() -> None:
-    """Have the kernel send SIGCONT to this process when the parent thread that started it exits."""
-    prctl(_PR_SET_PDEATHSIG, int(signal.SIGCONT))
-
-
 def minimize_timer_slack() -> None:
     """Reduce the calling thread's timer slack to 1 ns. By default, timers may fire 50 us late."""
     prctl(_PR_SET_TIMERSLACK, 1)

@@ -26,7 +26,6 @@ from splitbrain.harness.campaigns.night.creation import read_kept_failures
 from splitbrain.harness.campaigns.night.plan import PlanError
 from splitbrain.harness.campaigns.night.work import create_trial_pool
 from splitbrain.harness.errors import describe_exception
-from splitbrain.harness.execution.warmup import CheckerWarmUpProcess
 from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.options import stored
 from splitbrain.harness.reading import index, report
@@ -98,7 +97,6 @@ def run_hunt(
         if isinstance(machines, LocalPool):
             pool = create_trial_pool(space.workloads, machines.jobs, has_only_recordings=images.is_everything)
             machines = stack.enter_context(closing(pool))
-            stack.enter_context(closing(CheckerWarmUpProcess(space.workloads)))
         places = PlaceSearch(space, record, root, print_line)
         search = Search(space, record, places, images) if hunt.has_search else None
         planner = Planner(space, record, root, checklist=checklist, search=search)

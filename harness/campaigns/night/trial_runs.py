@@ -25,9 +25,6 @@ from splitbrain.harness import store
 from splitbrain.harness.campaigns.night import causes, plan, trial
 from splitbrain.harness.campaigns.night.context import TrialContext
 from splitbrain.harness.campaigns.night.runs import EntryRuns, RunRequest
-from splitbrain.harness.execution import (
-    TrialSupervisor,
-)
 from splitbrain.harness.execution.supervisors import TerminalSupervisor
 from splitbrain.harness.history import History
 from splitbrain.harness.reading.judge.cells import accept_missing_failover
@@ -155,7 +152,7 @@ class TrialRuns(EntryRuns):
         self.entry.nemesis, self.entry.options = described.nemesis, described.options
 
     def _create_supervisor(self) -> TerminalSupervisor:
-        supervisor = TrialSupervisor(sys.stdout)
+        supervisor = TerminalSupervisor(sys.stdout)
         if not self.is_simulated:
             supervisor.create_load_monitor = CpuLoadMonitor
             supervisor.read_known_failures = self.context.read_known_failures

@@ -262,7 +262,7 @@ def _preload_modules(workloads: Sequence[str], job: EntryJob) -> None:
     from splitbrain.harness.support.kernels import dispatch, location
 
     system, world = job.entry.system, job.entry.world
-    dispatch.disable_interpreter()  # it would save no time, because Numba is loaded
+    dispatch.prefer_cached_kernels()  # they load quickly, because Numba is loaded
     for name in workloads:
         if ":" not in name:
             assembly.find_workload(name)

@@ -18,7 +18,7 @@ from splitbrain.harness import portable, store
 from splitbrain.harness.campaigns.shrinking.idle_faults import list_idle_faults
 from splitbrain.harness.campaigns.shrinking.script_injection import build_script_test
 from splitbrain.harness.campaigns.shrinking.steps import copy_with_counts, get_script, sum_step_delay_seconds
-from splitbrain.harness.execution import Destination, TrialSupervisor, has_not_passed, run_once_in_store
+from splitbrain.harness.execution import Destination, TerminalSupervisor, has_not_passed, run_once_in_store
 from splitbrain.harness.execution.pool import JOBS_PER_PROCESS, ExperimentPool, Observation, delete_node_data
 from splitbrain.harness.history import History
 from splitbrain.harness.reading.kept.entries import SCRIPT
@@ -80,7 +80,7 @@ def run_script(
     directory, results = run_once_in_store(
         Run(record, test, scenario.create_world(scenario.world)),
         Destination(root, build_command=partial(save_script, scenario, command), review=has_not_passed),
-        TrialSupervisor(io.StringIO(), create_load_monitor=CpuLoadMonitor),
+        TerminalSupervisor(io.StringIO(), create_load_monitor=CpuLoadMonitor),
     )
     if any(problem.kind == "interrupted" for problem in results.problems):
         raise KeyboardInterrupt

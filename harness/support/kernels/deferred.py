@@ -1,8 +1,8 @@
-"""Compiles the kernels that a process had to interpret for long, after that process has ended.
+"""Compiles in the background the kernels that a process had to interpret for long.
 
-No command then waits for the compiler, and a machine that checks again finds the kernels in its cache. The
-compiling process has the lowest priority, holds none of the command's files open, and ends by itself.
-A cache has at most one such process.
+A command starts the compiler as it exits, and a worker after each job. Later checks then find the kernels in
+the cache. The compiling process has the lowest priority, holds none of the command's files open, and ends by
+itself. A cache has at most one such process.
 """
 
 from __future__ import annotations
@@ -60,12 +60,13 @@ def _make_example(dtype: np.dtype[Any], dimensions: int, layout: str, is_writabl
 
 @atexit.register
 def start_compiling() -> None:
-    """Hand the recorded kernels to a new process. A process that ends by `os._exit` must call this itself."""
+    """Hand the recorded kernels to a new process. Keep them for the next call if one is running already."""
+    location.was_cached.cache_clear()  # an earlier compiler may have added kernels
     if _Requests.seconds < _WORTHWHILE_SECONDS or not location.is_cache_writable():
         return
     with (
         suppress(OSError),
-        location.hold_compilation_lock("deferred", wait=False) as lock,  # a later command will ask again
+        location.hold_compilation_lock() as lock,
         tempfile.TemporaryFile() as requests,
     ):
         pickle.dump([*_Requests.calls.values()], requests)
@@ -82,10 +83,12 @@ def start_compiling() -> None:
             process_group=0,  # a session of its own would get an equal share of the processors
         )
         process.returncode = 0  # it is meant to outlive this process, so Popen must not warn
-        lower_priority(process.pid)
+        _Requests.calls.clear()
+        _Requests.seconds = 0.0
+        _lower_priority(process.pid)
 
 
-def lower_priority(pid: int) -> None:
+def _lower_priority(pid: int) -> None:
     """Let a process have only the processor time that no other one wants. Raises OSError."""
     if hasattr(os, "SCHED_IDLE"):
         os.sched_setscheduler(pid, os.SCHED_IDLE, os.sched_param(0))

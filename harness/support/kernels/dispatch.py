@@ -7,8 +7,8 @@ Rules
 -----
 1. A process has a budget of processor time for interpreting. A call is interpreted if its arguments are small
    enough for the rest of the budget, and its kernel has not been compiled or loaded yet.
-   A kernel that is not in the cache may overdraw the budget by `UNCACHED_SECONDS`, and is compiled after the
-   process has ended (`harness.support.kernels.deferred`). That stops once an input proves to be large.
+   A kernel that is not in the cache has `UNCACHED_SECONDS` more, and is compiled in the background
+   (`harness.support.kernels.deferred`). Any other call waits for compiled code.
 2. An interpreted call that exceeds the budget, overflows an integer or raises an exception is undone, and
    repeated with compiled code. So a kernel may have no effect except on the arrays that it receives.
 3. A kernel must compute the same in both modes. Numba widens every integer to 64 bits before an operation,
@@ -52,17 +52,12 @@ UNCACHED_SECONDS = 15.0
 _UNCACHED_CALL_SECONDS = 5.0
 """The same for one call, which may be a search without an end in sight."""
 
-_UNCACHED_BYTES = range(4 << 20, 32 << 20)
-"""The sizes of files that would need compiled code, but are checked without it sooner than it compiles."""
-
 _LOOP_SECONDS_PER_ELEMENT = 1e-6
 """The cost of a typical call. The estimate above is cautious, because cached code is the cheap way out."""
 
 
 class _Budget:
     seconds_left = float(os.environ.get(BUDGET_VARIABLE, _BUDGET_SECONDS))
-    has_large_input = False
-    has_put_off = False
 
 
 class _InterpretedCall(threading.local):
@@ -80,14 +75,19 @@ def get_interpreter_budget() -> float:
     return _Budget.seconds_left
 
 
-def get_uncached_budget() -> float:
+def _get_uncached_budget() -> float:
     """Return the seconds for which this process may still interpret kernels that are not in the cache."""
-    return _Budget.seconds_left + (0.0 if _Budget.has_large_input else UNCACHED_SECONDS)
+    return _Budget.seconds_left + UNCACHED_SECONDS
 
 
-def prefers_compiled_code() -> bool:
-    """Return whether the budget is used up, and no kernel was interpreted for want of compiled code."""
-    return _Budget.seconds_left <= 0 and not _Budget.has_put_off
+def prefers_cached_kernels() -> bool:
+    """Return whether this process interprets only kernels that are not in the cache."""
+    return _Budget.seconds_left <= 0
+
+
+def prefer_cached_kernels() -> None:
+    """Make this process interpret only kernels that are not in the cache."""
+    _Budget.seconds_left = min(_Budget.seconds_left, 0.0)
 
 
 def disable_interpreter() -> None:
@@ -140,29 +140,28 @@ class Kernel:
                 finally:
                     _Budget.seconds_left -= (used := time.thread_time() - began)
                     if is_put_off and not keywords:
-                        self.compile_later(functools.partial(_compile, self, arguments), used)
+                        self._compile_later(arguments, used)
         return (self._dispatcher or self.get_dispatcher())(*arguments, **keywords)
 
     def _iter_attempts(self, elements: int) -> Iterator[tuple[float, bool]]:
         """Yield the seconds of each attempt to interpret a call, and whether it puts off a compilation."""
         if self.may_interpret and elements * _SECONDS_PER_ELEMENT < _Budget.seconds_left:
             yield _Budget.seconds_left, False
-        if self.may_interpret and self.may_put_off(elements * _LOOP_SECONDS_PER_ELEMENT):
-            yield min(get_uncached_budget(), _UNCACHED_CALL_SECONDS), True
+        if self.may_interpret and self._may_put_off(elements * _LOOP_SECONDS_PER_ELEMENT):
+            yield min(_get_uncached_budget(), _UNCACHED_CALL_SECONDS), True
 
-    def may_put_off(self, seconds: float) -> bool:
+    def _may_put_off(self, seconds: float) -> bool:
         """Return whether to do without the kernel's compiled code, if that costs so many seconds."""
-        if self._dispatcher is not None or not self._options["cache"] or seconds >= get_uncached_budget():
+        if self._dispatcher is not None or not self._options["cache"] or seconds >= _get_uncached_budget():
             return False
         with OVERHEAD:
             return not location.was_cached(self._name)
 
-    def compile_later(self, compile_kernel: Callable[[], object], seconds: float) -> None:
-        """Record that the lack of compiled code has cost `seconds`. Another process may call the function."""
+    def _compile_later(self, arguments: tuple[Any, ...], seconds: float) -> None:
+        """Record that the lack of compiled code for these arguments has cost `seconds`."""
         from splitbrain.harness.support.kernels import deferred  # small checks need no subprocesses
 
-        _Budget.has_put_off = True
-        deferred.compile_later(self._name, compile_kernel, seconds)
+        deferred.compile_later(self._name, functools.partial(_compile, self, arguments), seconds)
 
     def __reduce__(self) -> str:
         return self.py_func.__qualname__
@@ -193,17 +192,6 @@ class Kernel:
     def _numba_type_(self) -> Any:
         """The type that Numba reads when it compiles a call of this kernel."""
         return self.get_dispatcher()._numba_type_
-
-
-def put_off_parser(kernel: Any, size: int, bytes_per_second: float, load: Callable[[], object]) -> bool:
-    """Return whether to read `size` bytes with a slower parser, because this kernel is not in the cache.
-
-    `load` calls the kernel with an empty text, perhaps in another process.
-    """
-    _Budget.has_large_input |= size >= _UNCACHED_BYTES.stop
-    if is_put_off := size in _UNCACHED_BYTES and kernel.may_put_off(size / bytes_per_second):
-        kernel.compile_later(load, size / bytes_per_second)
-    return bool(is_put_off)
 
 
 def _compile(kernel: Kernel, arguments: tuple[Any, ...]) -> None:

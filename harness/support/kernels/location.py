@@ -77,16 +77,16 @@ def is_cache_writable() -> bool:
 
 
 @contextmanager
-def hold_compilation_lock(name: str, *, wait: bool = True) -> Iterator[list[int]]:
-    """Hold a lock file during the `with` block, so that parallel processes do not compile the same.
+def hold_compilation_lock() -> Iterator[list[int]]:
+    """Hold the lock of the cache's background compiler during the `with` block.
 
-    Yield the descriptors with which a child keeps the lock. Without `wait`, raises BlockingIOError.
+    Yield the descriptors with which a child keeps the lock. Raises BlockingIOError if it is taken.
     """
     try:
         import fcntl
     except ImportError:
         yield []
         return
-    with (get_cache_directory() / f"{name}.lock").open("w") as file:
-        fcntl.flock(file, fcntl.LOCK_EX | (0 if wait else fcntl.LOCK_NB))
+    with (get_cache_directory() / "deferred.lock").open("w") as file:
+        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         yield [file.fileno()]

@@ -9,8 +9,8 @@ import pytest
 from splitbrain.harness import assembly, runner
 from splitbrain.harness.execution import (
     Destination,
+    TerminalSupervisor,
     TestSupervisor,
-    TrialSupervisor,
     has_not_passed,
     run_in_store,
 )
@@ -47,7 +47,7 @@ def test_a_test_a_trial_and_a_swept_seed_have_the_same_history(tmp_path):
     quiet = io.StringIO()
     test, results = run_in_store(prepare_run(), Destination(tmp_path), TestSupervisor(quiet))
     trial, _ = run_in_store(
-        prepare_run(), Destination(tmp_path, review=has_not_passed), TrialSupervisor(quiet)
+        prepare_run(), Destination(tmp_path, review=has_not_passed), TerminalSupervisor(quiet)
     )
     swept = scenario.simulate_seed(prepare_run().record)
     assert results.outcome == swept.results.outcome == "valid"
@@ -89,7 +89,7 @@ def test_a_run_that_a_second_ctrl_c_ended_says_how_to_check_it(tmp_path, monkeyp
 
     monkeypatch.setattr(runner, "run_synchronously", cancel)
     (tmp_path / "history.jsonl").write_text("{}\n")
-    supervisor = TrialSupervisor(io.StringIO())
+    supervisor = TerminalSupervisor(io.StringIO())
     with pytest.raises(KeyboardInterrupt):
         run_and_check(prepare_run(), tmp_path, supervisor)
     assert f"so far, run: splitbrain check {tmp_path}\n" in supervisor.terminal.getvalue()
