@@ -132,7 +132,6 @@ exec {STORE} .
     assert found["outcome"] == "valid", found["summary"]
 
 
-@pytest.mark.alone  # a node imports the files that other tests write to /tmp meanwhile
 def test_the_files_outside_the_disk_are_listed_for_the_node_that_may_have_written_them(tmp_path, monkeypatch):
     for name in ("project/db", "shared", "nodes"):
         (tmp_path / name).mkdir(parents=True)
@@ -157,6 +156,28 @@ def test_the_files_outside_the_disk_are_listed_for_the_node_that_may_have_writte
 
     expected = {"../state", "/tmp/x", f"{project}/db/x", f"{tmp_path}/shared/x"}
     assert {*asyncio.run(main())} - {"/var/lib/shelf"} == expected  # only root may write there
+
+
+@pytest.mark.parametrize("change", [Path.unlink, lambda path: path.write_text("new")], ids=["gone", "new"])
+def test_a_copy_of_the_machines_file_is_no_write_after_the_original_has_changed(tmp_path, change):
+    imported, appended = (Path(f"/tmp/{uuid.uuid4().hex[:8]}") for _ in range(2))
+
+    async def main():
+        cluster = await Netns().open(["n1"], tmp_path)
+        try:
+            since = time.monotonic() - 0.02  # the times of files are coarse
+            imported.write_text("old")
+            appended.write_text("old")
+            # A command that names a file would get a link instead of a copy.
+            await cluster.run("n1", ["sh", "-c", f"cd /tmp; echo more >>{appended.name}"], 60)
+            change(imported)
+            return await cluster.list_unreached_files("n1", time.monotonic() - since)
+        finally:
+            await cluster.close()
+            imported.unlink(missing_ok=True)
+            appended.unlink(missing_ok=True)
+
+    assert asyncio.run(main()) == [str(appended)]
 
 
 def ask(node, promise, system=None, roles=None, written=()):

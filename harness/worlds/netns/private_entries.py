@@ -16,6 +16,7 @@ from glob import glob
 from itertools import islice
 from pathlib import Path
 
+from splitbrain.harness.worlds.netns.imports import IMPORTS
 from splitbrain.harness.worlds.netns.temporary import JVM_COUNTERS, MACHINE, list_temporary_directories
 
 _ENTRIES_MAX = 50
@@ -48,7 +49,7 @@ def list_private_entries(init_pid: int) -> list[Row]:
 
 def _is_own(directory: str, name: str) -> bool:
     """Return False for a mount, link or unchanged copy of one of the machine's entries."""
-    if name == MACHINE or name.startswith(JVM_COUNTERS):
+    if name in (MACHINE, IMPORTS) or name.startswith(JVM_COUNTERS):
         return False
     try:
         found, original = os.lstat(f"{directory}/{name}"), os.lstat(f"{directory}/{MACHINE}/{name}")
@@ -62,7 +63,7 @@ def _walk(root: str, path: str, device: int, used: set[str]) -> Iterator[Row]:
         found = os.lstat(root + path)
         if found.st_dev != device:
             return
-        birth_ns = _read_birth_time_ns(root + path)
+        birth_ns = read_birth_time_ns(root + path)
         if birth_ns is not None and found.st_mtime_ns < birth_ns:  # a copy, whose original may be gone
             return
         was_read = found.st_atime_ns != birth_ns
@@ -92,7 +93,7 @@ def _is_pid_file(root: str, path: str, found: os.stat_result) -> bool:
     return text.isdigit() and (path.endswith("pid") or os.path.exists(f"{root}/proc/{int(text)}"))
 
 
-def _read_birth_time_ns(path: str) -> int | None:
+def read_birth_time_ns(path: str) -> int | None:
     """Return when the file was created, which is its access time until it is read. A tmpfs has no such time
     before Linux 5.18."""
     buffer = ctypes.create_string_buffer(256)  # struct statx, which is the same on all architectures

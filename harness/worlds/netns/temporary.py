@@ -36,6 +36,7 @@ from functools import cache
 from pathlib import Path
 
 from splitbrain.harness.worlds import linux
+from splitbrain.harness.worlds.netns.imports import IMPORTS, record_import
 
 MACHINE = ".splitbrain-machine"
 """The entry of each private directory at which the machine's directory is mounted."""
@@ -151,7 +152,7 @@ class _PrivateDirectory:
         entries = {
             entry.name: entry
             for entry in os.scandir(self._machine)
-            if entry.name != MACHINE
+            if entry.name not in (MACHINE, IMPORTS)
             and (not entry.name.startswith(JVM_COUNTERS) or f"{self._path}/{entry.name}" in named)
             and not (is_published(entry.path) if entry.is_symlink() else entry.name.startswith(PUBLISHED))
         }
@@ -201,6 +202,7 @@ class _PrivateDirectory:
             self._mounts.add(target)
         elif not is_named and self._may_copy(entry):
             shutil.copy2(entry, target)
+            record_import(target)
             self._copied_bytes[target] = entry.stat().st_size
         elif is_named or entry.is_file():
             os.symlink(entry.path, target)

@@ -17,13 +17,9 @@ from itertools import islice
 
 from splitbrain.harness.records import node_files
 from splitbrain.harness.worlds.netns.file_copy import FileCopy
+from splitbrain.harness.worlds.netns.imports import IMPORTS, remove_imports
 from splitbrain.harness.worlds.netns.private_entries import list_open_files
-from splitbrain.harness.worlds.netns.temporary import (
-    JVM_COUNTERS,
-    MACHINE,
-    is_published,
-    list_temporary_directories,
-)
+from splitbrain.harness.worlds.netns.temporary import JVM_COUNTERS, MACHINE, list_temporary_directories
 
 _PATHS_MAX = 20
 _HARNESS_ENTRIES = ("data", "log", "assertions", "places.jsonl", node_files.MARKER, node_files.JOURNAL)
@@ -40,37 +36,25 @@ def list_unreached_files(
     """
     root = f"/proc/{pid}/root"
     opened, mapped = list_open_files(root)
-    own = [f"..{path}" for path in _find_changes(home, since_ns, _HARNESS_ENTRIES)]
+    own = [f"..{path}" for path in find_changes(home, since_ns, _HARNESS_ENTRIES)]
     unattributed = []
     for directory in list_temporary_directories():
         if os.path.isdir(f"{root}{directory}/{MACHINE}"):
-            paths = (directory + path for path in _find_changes(root + directory, since_ns))
-            own += [path for path in paths if not _is_import(root, directory, path)]
+            changes = [*find_changes(root + directory, since_ns, [IMPORTS])]
+            own += [directory + path for path in remove_imports(root + directory, changes)]
     own = [path for path in own if not (path.startswith("/dev/shm/") and path in mapped)]
     for top, upper in files.list_changed_directories():
-        paths = (top + path for path in _find_changes(upper, since_ns))
+        paths = (top + path for path in find_changes(upper, since_ns))
         unattributed += [path for path in paths if not files.copies.is_unchanged(path)]
     for top in shared:
-        unattributed += [top + path for path in _find_changes(top, since_ns)]
+        unattributed += [top + path for path in find_changes(top, since_ns)]
     if unattributed:
         of_others = {path for other in other_pids for path in list_open_files(f"/proc/{other}/root")[0]}
         own += [path for path in unattributed if path in opened or path not in of_others]
     return sorted(islice(dict.fromkeys(own), _PATHS_MAX))
 
 
-def _is_import(root: str, directory: str, path: str) -> bool:
-    """Return whether the file is an unchanged copy of the machine's, which a recent command has caused."""
-    machine = f"{root}{directory}/{MACHINE}"
-    relative = path.removeprefix(f"{directory}/")
-    if is_published(f"{machine}/{relative.partition('/')[0]}"):  # the machine's entry leads to the node's own
-        return False
-    with suppress(OSError):
-        original = os.lstat(f"{machine}/{relative}")
-        return original.st_mtime_ns == os.lstat(root + path).st_mtime_ns
-    return False
-
-
-def _find_changes(top: str, since_ns: int, skipped: Collection[str] = ()) -> Iterator[str]:
+def find_changes(top: str, since_ns: int, skipped: Collection[str] = ()) -> Iterator[str]:
     """Yield the changed files on the file system of `top`, each as the rest of its path after `top`."""
     with suppress(OSError):
         found = os.stat(top)
