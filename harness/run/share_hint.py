@@ -18,12 +18,14 @@ import os
 import re
 from collections import defaultdict
 from collections.abc import Callable, Collection, Sequence
+from functools import partial
 from pathlib import Path
 
 from splitbrain.harness.faults.operations import SCRIPT, find_first_start
 from splitbrain.harness.history import History
 from splitbrain.harness.reading.judge.timed_checks import CHECK_TIMEOUT, run_checker_with_timeout
 from splitbrain.harness.records.system_files import is_system_file
+from splitbrain.harness.run.rename_hint import explain_refused_rename
 from splitbrain.harness.store import KEPT, Results, TestRecord
 from splitbrain.harness.store.checkouts import find_root
 from splitbrain.harness.test import Checker
@@ -54,9 +56,11 @@ def find_share_hint(
     errors = [one.error.message for one in results.problems if one.error]
     text = "\n".join([results.summary, *(one.message for one in results.problems), *errors])
     refused = _find_refused_path(text, world.read_only_paths)
-    if refused and _is_safe_to_share(refused, record):
-        share = ",".join(filter(None, [record.share, refused]))
-        return f"the nodes have no writable copy of {refused}. To let them change it, use --share={share}"
+    if refused and (option := _advise_sharing(record, refused)):
+        return f"the nodes have no writable copy of {refused}. To let them change it, use {option}"
+    survived = [one.message for one in results.log_findings]
+    if hint := explain_refused_rename("\n".join([text, *survived]), partial(_advise_sharing, record)):
+        return hint
     if not (entries := _get_entries(record, world)):
         return ""
     return explain_failures(record, entries, _list_early_failures(history, results, build_checkers))
@@ -117,6 +121,13 @@ def _find_refused_path(text: str, read_only_paths: Sequence[str]) -> str | None:
             if found:
                 return found[0]
     return None
+
+
+def _advise_sharing(record: TestRecord, path: str) -> str:
+    """Return the option that adds `path` to the run's shared paths, or "" if rule 4 forbids that."""
+    if not _is_safe_to_share(path, record):
+        return ""
+    return "--share=" + ",".join(filter(None, [record.share, path]))
 
 
 def _is_safe_to_share(path: str, record: TestRecord) -> bool:
