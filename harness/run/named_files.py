@@ -21,7 +21,8 @@ from pathlib import Path
 from splitbrain.harness.store.redaction import CONFIG_SUFFIXES
 from splitbrain.harness.worlds.real.launches import FILE_BYTES_MAX
 
-SETUP_SUFFIXES = CONFIG_SUFFIXES | {".sh", ".bash", ".sql", ".cql"}
+SHELL_SUFFIXES = frozenset({".sh", ".bash"})
+SETUP_SUFFIXES = CONFIG_SUFFIXES | SHELL_SUFFIXES | {".sql", ".cql"}
 SOURCE_SUFFIXES = frozenset(
     {".py", ".js", ".mjs", ".cjs", ".ts", ".rb", ".php", ".pl", ".exs", ".java", ".go", ".lua", ".clj", ".c"}
 )

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from splitbrain.harness import store
 from splitbrain.harness.records.node_files import FIXED_HOMES_PATH
-from splitbrain.harness.run.named_files import SETUP_SUFFIXES, collect_named_files
+from splitbrain.harness.run.named_files import SETUP_SUFFIXES, SHELL_SUFFIXES, collect_named_files
 from splitbrain.harness.store import redaction, setup_record
 from splitbrain.harness.store.setup_record import NodeSetup, SetupRecord
 from splitbrain.harness.support.secrecy import Secrets
@@ -69,8 +69,6 @@ def write_setup_record(directory: Path, test: Test, cluster: Cluster, secrets: S
     if client and here is None:
         here = Path.cwd()
     named = collect_named_files(here, commands) if here else {}
-    # No rule finds every secret in a program's source, so that stays private.
-    named = {name: text for name, text in named.items() if Path(name).suffix in SETUP_SUFFIXES}
     files = {**named, **collect_files(log, description, directory)}
     requests = format_requests(test.system, get_profile(test.workload))
 
@@ -111,7 +109,7 @@ def write_setup_record(directory: Path, test: Test, cluster: Cluster, secrets: S
         program=str(test.system.name),
         nodes={node: describe_node(node, launches) for node, launches in log.by_node.items()},
         system_file=clean(description.text),
-        files={name: clean(text) for name, text in files.items() if not _SECRET_FILE.search(Path(name).name)},
+        files={name: clean(text) for name, text in files.items() if _is_publishable(Path(name))},
         requests={
             name: [*map(clean, lines)]
             for name, lines in requests.items()
@@ -121,6 +119,11 @@ def write_setup_record(directory: Path, test: Test, cluster: Cluster, secrets: S
         client=clean(_format_command(Launch(client, {}), secrets)),
     )
     store.write(directory / setup_record.FILE, record)
+
+
+def _is_publishable(file: Path) -> bool:
+    # No rule finds every secret in a program's source or in a shell script, so those stay private.
+    return file.suffix in SETUP_SUFFIXES - SHELL_SUFFIXES and not _SECRET_FILE.search(file.name)
 
 
 def _list_values(test: Test, cluster: Cluster, node: str) -> Mapping[str, object]:

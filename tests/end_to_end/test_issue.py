@@ -54,16 +54,17 @@ def test_the_issue_has_the_whole_setup_and_no_secret(tmp_path):
     for part in (
         "Version: Redis server v=",
         "sh ./start.sh '(hidden)'",
-        "--save '' --requirepass (hidden)",
         "n1 was killed",
         "sadd ids",
         "Set up once, on n1: `sh ./login.sh`",
-        "<summary>login.sh",
+        "<summary>redis.conf",
         "appendonly no",
         "n1 served again at",
         "ERROR resumed (hidden) for (hidden) with (hidden)",
     ):
         assert part in text
+    assert "<summary>login.sh" not in text
+    assert "--save ''" not in text + (run / "setup.json").read_text()  # a line of start.sh
     for secret in ("tangerine", "swordfish", "opensesame", str(tmp_path)):
         assert secret not in text + (run / "setup.json").read_text()
 

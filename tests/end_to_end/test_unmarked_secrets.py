@@ -40,3 +40,22 @@ def test_a_crash_publishes_none_of_them(real_processes, tmp_path):
     texts = {"terminal": done["text"], **{str(one): one.read_text() for one in [*paths, *unpacked.iterdir()]}}
     assert [(name, one) for name, text in texts.items() for one in SECRETS if one in text] == []
     assert "login app/(hidden) refused" in (run / "issue.md").read_text()
+
+
+def test_a_shell_script_and_short_passwords_stay_private(real_processes, tmp_path, monkeypatch):
+    monkeypatch.setenv("BROKER_PASSWORD", "fig4z")
+    (tmp_path / "start.sh").write_text(f"""
+true login admin positional-word
+{sys.executable} -IS -c 'import socket, time; s = socket.create_server(("", 8080)); time.sleep(1.5)'
+echo "fatal: refused $DB_PASSWORD and $BROKER_PASSWORD"
+exit 1
+""")
+    system = SYSTEM.replace(f"{sys.executable} -IS app.py", "sh {here}/start.sh")
+    (tmp_path / "s.toml").write_text(system + 'env.DB_PASSWORD = "kiw7z"')
+    done = run_test(tmp_path, "--system=s.toml", "--nemesis=none", "--time-limit=3")
+    run = tmp_path / get_only_run(done)["path"]
+    published = done["text"] + "".join(
+        (run / name).read_text() for name in ("issue.md", "verdicts.json", "setup.json")
+    )
+    assert [one for one in ("positional-word", "kiw7z", "fig4z") if one in published] == []
+    assert "refused (hidden) and (hidden)" in (run / "issue.md").read_text()

@@ -13,6 +13,7 @@ from contextlib import suppress
 from typing import Any
 
 from splitbrain.harness.support.secrecy.random_words import find_random_words, list_random_words
+from splitbrain.harness.support.secrecy.spellings import LENGTH_MIN
 
 HIDDEN = "(hidden)"
 
@@ -74,6 +75,7 @@ _ASSIGNED = r"""\\?["']?[ \t]*+(?:=>?|:)[ \t]*+"""
 _NEXT = r"""(?:["']?,\s*+|["']?\n[ \t]*- |[ \t]++)"""
 """What separates two arguments in a shell, in an array, and in a list of YAML."""
 _OWN_FLAG = r"(?:[^\n]|\n[ \t]*- ){0,200}?(?<![\w-])-"
+_REDIS_TOOL = r"(?:redis|valkey)-(?:cli|benchmark)"
 _PRIVATE_KEY = r"-----BEGIN [A-Z ]*PRIVATE KEY-----\s*((?s:.*?))\s*(?:-----END|\Z)"
 _URL_PASSWORD = r"://[^\s/:@]{0,200}:([^\s/]{1,500})@"
 TOKEN_FORMS = {
@@ -110,6 +112,12 @@ _IN_LOGIN_CALL = (
     rf"\((?:[^()\n]{{0,200}}, ?)?b?(?:{_QUOTED})\)"
 )
 """The last argument, as in `auth('app', 'X')`."""
+_IN_REDIS_COMMAND = (
+    r"""\b(?-i:AUTH) (?:[\w.-]+ )?"""
+    r"""(?!(?:failed|failure|error|required|ok|success|succeeded|successful|command|enabled|disabled)\b)"""
+    r"""([^\s"'<\\]+)(?=\r?$|["']|\\[rn])"""
+)
+"""The last word of `AUTH X` or `AUTH user X`, unless it reports a result."""
 _SURE_HINTS = ("pass", "secret", "masterauth", *(f"{before}key" for before in "_.-isetnrghd"))
 """Not "key" alone, which a store may log in every line."""
 _LIKELY_HINTS = ("token", "cookie", "credential", "auth", "pass", "pw", "encrypt", "_key")
@@ -134,14 +142,17 @@ _IN_TEXT = {
     _IN_SENTENCE: ("pass", "secret", "api key", "token"),
     _IN_LOGIN_CALL: ("auth", "login", "log_in", "signin", "sign_in", "credentials"),
     rf"""\b(?-i:AUTH)["',]* (?:["']?\w+["',]* )?["']?{_UNPLAIN}([^\s"']+)""": ("auth",),  # Redis
+    _IN_REDIS_COMMAND: ("auth",),
+    r"""(?<![\w-])\\?"auth\\?"(?: \\?"[^"\s]+\\?")? \\?"([^"\s\\]+)""": ("auth",),  # Redis's MONITOR
     rf"""[?&](?:[\w.-]*[_-])?(?:key|sig|signature|code|session|sid|ticket)={_UNPLAIN}([^\s&"'()]+)""": (
         *("key=", "sig=", "signature=", "code=", "session=", "sid=", "ticket="),
     ),
     rf"""{_WORD}(?:(?: [\w:-]+="[^"<>]*")*+>|</name>\s*<value>)([^<>\s][^<>]*)</""": ("</",),
     rf"""(?<![\w-])(?:-u|--user)(?:=|{_NEXT})["']?[a-z][^\s:{{]*:([^\s"']+)""": ("-u",),
+    rf"""\bcurl\b{_OWN_FLAG}(?-i:[fksivLS]*[uU])(?:{_NEXT})?["']?[^\s:{{"']*:([^\s"']+)""": ("curl",),
     rf"\b(?:mysql|mariadb){_OWN_FLAG}(?-i:p)(?![\"'],){_VALUE}": ("mysql", "mariadb"),
-    rf"\b(?:(?:redis|valkey)-cli{_OWN_FLAG}a|(?:mongo(?:sh)?|sshpass)\b{_OWN_FLAG}p){_NEXT}{_VALUE}": (
-        *("-cli", "mongo", "sshpass"),
+    rf"\b(?:{_REDIS_TOOL}{_OWN_FLAG}a|(?:mongo(?:sh)?|sshpass)\b{_OWN_FLAG}p){_NEXT}{_VALUE}": (
+        *("-cli", "-benchmark", "mongo", "sshpass"),
     ),
     r"\b(eyJ[\w-]{8,4000}+\.[\w-]{8,}\.[\w-]*)": ("eyj",),  # a JSON web token
     **{rf"(?:\b|(?<=\\[nt]))((?-i:{form}))": hints for form, hints in TOKEN_FORMS.items() if hints},
@@ -193,6 +204,12 @@ _NAME_OF_DATA = re.compile(
 )
 """In an adapter, `SET_KEY = "members"` says where the system keeps the test's data."""
 _DISTINCT_LENGTH_MIN = 6
+_BEFORE_PASSWORD = re.compile(
+    rf"""(?:(?:{_SURE_WORD}|(?<![a-z])(?:pass|pwd?))["']?[ \t]*[=:]"""
+    r"|(?:-password|requirepass|masterauth)[ \t]"
+    r"""|(?<![\w-])-[ap]|(?-i:AUTH) |(?:://|-u |--user[ =])["']?[^\s:]*:)[ \t"']*\Z""",
+    re.IGNORECASE,
+)
 
 
 def is_password_name(name: str) -> bool:
@@ -263,12 +280,21 @@ def redact_source(text: str, build_ids: Collection[str] = ()) -> str:
 
 def list_secrets(source: str, build_ids: Collection[str] = ()) -> list[str]:
     """Return those values that `redact_source` hides which are long enough to be recognised elsewhere."""
-    found = [source[begin:end] for begin, end in _find_source_spans(source, build_ids)]
+    spans = [*_find_source_spans(source, build_ids)]
+    found = [source[begin:end] for begin, end in spans]
+    passwords = {source[begin:end] for begin, end in spans if _is_marked_as_password(source, begin)}
     with suppress(ValueError, RecursionError):
         found += _list_json_secrets(json.loads(source), is_secret=False)
     found += [inner for one in found for inner in re.findall(r'(?<=:-)[^{}]+|(?<=")[^\s",]+(?=")', one)]
     # Hiding a word such as "password" everywhere would remove the context of other secrets.
-    return [one for one in found if len(one) >= _DISTINCT_LENGTH_MIN and not re.fullmatch(_WORD, one, re.I)]
+    found = [one for one in found if not re.fullmatch(_WORD, one, re.IGNORECASE)]
+    return [one for one in found if len(one) >= (LENGTH_MIN if one in passwords else _DISTINCT_LENGTH_MIN)]
+
+
+def _is_marked_as_password(source: str, begin: int) -> bool:
+    """Return whether the value at `begin` is a password for certain, so that even a short one is a secret."""
+    line = source[max(source.rfind("\n", 0, begin) + 1, begin - 200) : begin]
+    return not line.lstrip().startswith(("#", "-- ")) and _BEFORE_PASSWORD.search(line) is not None
 
 
 def list_assigned_secrets(variables: Iterable[tuple[str, object]]) -> list[str]:
@@ -300,7 +326,9 @@ def list_inherited_secrets(environment: Mapping[str, str]) -> list[str]:
     # The name of a test may have a parameter that looks random.
     values = (value for name, value in environment.items() if name != "PYTEST_CURRENT_TEST")
     random = [one for value in values for one in _list_random_parts(value)]
-    return [one for one in (*named, *in_urls, *random) if len(one) >= _DISTINCT_LENGTH_MIN]
+    passwords = [*in_urls, *(value for name, value in environment.items() if is_password_name(name))]
+    found = (*named, *in_urls, *random)
+    return [one for one in found if len(one) >= (LENGTH_MIN if one in passwords else _DISTINCT_LENGTH_MIN)]
 
 
 def _list_random_parts(value: str) -> list[str]:

@@ -1,4 +1,4 @@
-"""Finds words that look random. Whoever has issued it, such a word is a secret more often than not.
+"""Finds words that look random. Such a word is a secret more often than not, even without a known prefix.
 
 A random word changes often between digits, small letters and capitals, or has long runs of consonants. A name
 or a path does so seldom. A word stays readable if the text before it calls it a node's ID or a build's.

@@ -19,6 +19,15 @@ IN_LOGS = [
     "nats-server --auth hunter2",
     "connecting to postgres://shop:hunter2@db/shop",
     "redis://:hunter2@db",
+    "+ mysql -uroot -phunter2 shop",
+    "+ redis-cli -a hunter2 ping",
+    "+ redis-benchmark -a hunter2",
+    "+ curl -u user:hunter2 http://db",
+    "+ curl -fsSu user:hunter2 http://db",
+    "+ curl -uuser:hunter2 http://db",
+    "sent AUTH hunter2",
+    "cannot send 'AUTH default hunter2': broken pipe",
+    '1700000000.1 [0 198.18.0.1:4000] "auth" "hunter2"',
     'level=info password="a hunter2" user=shop',
     '{"msg": "login", "access_token": "hunter2"}',
     r'{"body": "{\"password\": \"hunter2\"}"}',
@@ -89,7 +98,17 @@ def test_other_text_stays(text):
     assert redact_source(text) == text
 
 
-@pytest.mark.parametrize("text", ["stale fencing token: 41 < 42", "invalid token: expired", "write token=7"])
+@pytest.mark.parametrize(
+    "text",
+    [
+        "stale fencing token: 41 < 42",
+        "invalid token: expired",
+        "write token=7",
+        "AUTH failed",
+        "ERR AUTH <password> called without any password configured",
+        "curl -s http://db:80/up",
+    ],
+)
 def test_evidence_stays(text):
     assert replace_spans(text, find_marked_values(text)) == text
 
@@ -97,3 +116,23 @@ def test_evidence_stays(text):
 @pytest.mark.parametrize("text", ["PASSWORD: ${PW:-hunter2}", "requirepass hunter2 # prod"])
 def test_the_value_itself_is_learned(text):
     assert "hunter2" in list_secrets(text)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        'env = { DB_PASSWORD = "plum" }',
+        "requirepass plum",
+        "mysql -pplum",
+        "redis-cli -a plum ping",
+        "curl -u app:plum http://db",
+        "postgres://app:plum@db",
+    ],
+)
+def test_a_short_password_is_learned(text):
+    assert "plum" in list_secrets(text)
+
+
+@pytest.mark.parametrize("text", ['auth = "plum"', "# password: plum"])
+def test_a_short_word_that_may_be_no_password_is_not_learned(text):
+    assert list_secrets(text) == []
