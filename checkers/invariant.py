@@ -58,6 +58,7 @@ from splitbrain.harness.verdict import LATE, UNTESTED, Evidence, Verdict
 
 _DECLINES_MAX = 20
 """How many operations in a row may be declined by chance: two whole groups."""
+_ONLY_READS = " If the service only answers reads, assert on them in pytest, with the `cluster` fixture."
 _DECLINED = " The application declined it: use {group} for new resources."
 
 
@@ -288,12 +289,13 @@ def _describe_unlisted_operation(name: str, queries: Sequence[Query]) -> Iterato
             why = f"No check lists the IDs of {name}, and a count does not show that none was lost{doubt}."
             yield Finding("untested", "effects", why)
     elif len(empty) == len(queries) or any(name in query.writes for query in empty):
+        has_writes = any(query.writes for query in queries)
         yield Finding(
             "missing",
             "effects",
             f"No check shows that {name} had an effect, and one that must return nothing also holds if every "
             f"{name} is dropped. Add a check that counts the effects, with `grows = true`, or one that lists "
-            "their IDs.",
+            f"their IDs.{'' if has_writes else _ONLY_READS}",
         )
     else:
         yield Finding("untested", "effects", f"No check lists IDs to show that {name} had an effect.")

@@ -14,6 +14,7 @@ from splitbrain.harness.systems.described.actions import Call
 from splitbrain.harness.systems.described.base import DescribedPart
 from splitbrain.harness.systems.described.description import Description
 from splitbrain.harness.systems.described.http import TableClient
+from splitbrain.harness.systems.described.invariant import READ_ONLY_REMEDY
 from splitbrain.harness.systems.described.invariant_client import InvariantClient, verify_invariant
 from splitbrain.harness.systems.described.load import Counts, Load
 from splitbrain.harness.systems.described.objects import DEFAULT_REQUESTS
@@ -75,6 +76,8 @@ class WithClients(DescribedPart):
                 return f"{file}: promises: {workload} needs a `client`; [http] serves {known}"
             if lacking := [name for name in profile.requests if name not in requests]:
                 remedy = "; for tests that use their own library, leave `promises` out" * (not requests)
+                if [*requests] == ["read"]:
+                    remedy = f"; {READ_ONLY_REMEDY}"
                 return f"{file}: the workload {workload} needs http.{lacking[0]}, or a `client`{remedy}"
         return None
 

@@ -39,6 +39,10 @@ _EXPECTATIONS: Mapping[str, Expectation] = {
 _OPERATION = Role(
     values=("id",), rare_values=("group",), keys=("conflict",), has_result=False, ok=(*OK_STATUSES, 202)
 )
+READ_ONLY_REMEDY = (
+    "if the service only answers reads, keep just the keys that start it, and assert on its responses in "
+    "pytest, with the `cluster` fixture"
+)
 _NAME = re.compile(r"\w[\w -]{0,59}")
 
 
@@ -155,7 +159,7 @@ def read_invariant(
         ("checks", named, 'shipped = { request = "GET /unshipped" }'),
     ):
         if not tables and (key == "checks" or load is None):
-            raise reader.fail(key, f"an invariant needs at least one, as in {example}")
+            raise reader.fail(key, f"an invariant needs at least one, as in {example}; {READ_ONLY_REMEDY}")
         for name, table in tables.items():
             if not _NAME.fullmatch(name):
                 raise reader.fail(key, f"{name!r} is no name; use up to 60 letters, digits, - and _")
