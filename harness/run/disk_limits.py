@@ -1,4 +1,4 @@
-"""Reports how the nodes' faulty disks have differed from ordinary ones."""
+"""Reports how the nodes' disks have differed from ordinary ones."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Callable
 
 from splitbrain.harness.reading.judge.refusals import REFUSED_CALL
+from splitbrain.harness.run.exchanged_files import report_exchanged_files
 from splitbrain.harness.run.problems import Problems
 from splitbrain.harness.worlds import Cluster, InjectionError
 from splitbrain.harness.worlds.cluster import ClusterWithDiskLimits, DiskLimits
@@ -25,9 +26,11 @@ async def report_disk_limits(
     cluster: Cluster, problems: Problems, now: Callable[[], int] | None, speed: int
 ) -> None:
     """Add a note for each limit. `now` is the history's clock, or None if the set-up has failed."""
+    seconds = None if now is None else now() / 1e9
+    if seconds is not None:
+        await report_exchanged_files(cluster, problems, seconds / speed)
     if not isinstance(cluster, ClusterWithDiskLimits):
         return
-    seconds = None if now is None else now() / 1e9
     disks = await asyncio.gather(*(_read_limits(cluster, node) for node in cluster.nodes))
     for node, disk in zip(cluster.nodes, disks, strict=True):
         for call, age in disk.refused.items():

@@ -499,6 +499,15 @@ class ClusterWithDiskLimits(Protocol):
 
 
 @runtime_checkable
+class ClusterWithCommonFiles(Protocol):
+    """A cluster whose nodes see each other's changes to files outside their own directories."""
+
+    async def list_exchanged_files(self, seconds: float) -> Sequence[str]:
+        """Return some of those that several nodes may have written and read in the last real seconds."""
+        ...
+
+
+@runtime_checkable
 class SyscallFaultCluster(Protocol):
     """A cluster that can delay or fail a system call on a node's file, or kill the node at that call.
 

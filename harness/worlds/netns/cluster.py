@@ -65,6 +65,7 @@ from splitbrain.harness.worlds.netns import temporary
 from splitbrain.harness.worlds.netns.addresses import NETWORKS, AddressBook
 from splitbrain.harness.worlds.netns.changes_directory import ChangesDirectory
 from splitbrain.harness.worlds.netns.hub_server import ForkedHub, HubServer
+from splitbrain.harness.worlds.netns.named_paths import find_named_paths
 from splitbrain.harness.worlds.netns.published import PublishedDirectory
 from splitbrain.harness.worlds.node.plug import SILENT_KILL_STEPS
 from splitbrain.harness.worlds.real import client_proxy, dial_guard
@@ -596,6 +597,16 @@ class NetnsCluster(GoroutineHolds, CallWatching):
     async def list_unreached_files(self, node: str, seconds: float) -> Sequence[str]:
         since_ns = time.time_ns() - round(seconds * 1e9)
         request = {"op": "unreached", "at": self._index[node], "since": since_ns}
+        paths: list[str] = await self._get_hub().send_request_for_result(request)
+        return paths
+
+    async def list_exchanged_files(self, seconds: float) -> Sequence[str]:
+        if len(self._started) < 2 or not self._has_changes_on_disk:
+            return []
+        since_ns = time.time_ns() - round(seconds * 1e9)
+        names = [*self._hosts, *map(self.address, self._hosts)]
+        named = find_named_paths(self.launch_log)
+        request = {"op": "exchanged", "since": since_ns, "names": names, "paths": named}
         paths: list[str] = await self._get_hub().send_request_for_result(request)
         return paths
 

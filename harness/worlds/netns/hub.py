@@ -27,6 +27,7 @@ Requests are JSON, as in `node.init`. The first one creates the world:
     {"op": "private entries"}                 returns the read-only paths, and each `netns.private_entries`
     {"op": "space"}                           returns an error's message if the nodes' copy has no room left
     {"op": "unreached", "at": node, "since": nanoseconds}        returns the paths of `netns.unreached`
+    {"op": "exchanged", "since": nanoseconds, "names": [...], "paths": {...}}     see `netns.exchanged_files`
     {"op": "socket"}                          returns a TCP socket in the hub's network
     {"op": "cut", "links": [[0, 1], ...]}     drop packets from node 0 to node 1, and heal other links
     {"op": "dropped"}                         returns the cut's count of packets, except for its "probe ports"
@@ -58,6 +59,7 @@ from typing import TYPE_CHECKING, NamedTuple, NoReturn, NotRequired, TypedDict
 from splitbrain.harness.support import remedies
 from splitbrain.harness.worlds import linux
 from splitbrain.harness.worlds.netns import resolver
+from splitbrain.harness.worlds.netns.exchanged_files import list_exchanged_files
 from splitbrain.harness.worlds.netns.file_copy import FULL_DISK_ERRORS, FileCopy, describe_full_disk
 from splitbrain.harness.worlds.netns.machine_sockets import cover_sockets, list_bound_sockets
 from splitbrain.harness.worlds.netns.private_entries import list_private_entries
@@ -636,6 +638,12 @@ class Hub:
                         continue
                     case "unreached":
                         paths = self._list_unreached_files(request["at"], request["since"])
+                        control.send(json.dumps({"told": paths}).encode())
+                        continue
+                    case "exchanged":
+                        paths = list_exchanged_files(
+                            self._files, self._pids, request["since"], request["names"], request["paths"]
+                        )
                         control.send(json.dumps({"told": paths}).encode())
                         continue
                     case "private entries":

@@ -26,10 +26,11 @@ for _ in range(2):
 
 
 def test_a_partition_of_nodes_that_share_a_file_is_unknown(tmp_path):
-    command = f"{sys.executable} -I {file_store.__file__} {tmp_path}"
+    (tmp_path / "db").mkdir()
+    command = f"{sys.executable} -I {file_store.__file__} {tmp_path}/db"
     (tmp_path / "s.toml").write_text(f'command = "{command}"\nnodes = 3\n{file_store.REQUESTS}')
     options = ("--system=s.toml", "--world=netns", "--nemesis=partition", "--time-limit=3", "--rate=30")
-    found = get_only_run(run_test(tmp_path, *options))
+    found = get_only_run(run_test(tmp_path, *options, "--share=./db"))
     assert found["outcome"] == "unknown"
     assert "No partition dropped a packet" in found["summary"]
 

@@ -13,13 +13,14 @@ pytestmark = [pytest.mark.usefixtures("real_processes"), pytest.mark.nightly]
 @pytest.mark.parametrize("form", FORMS)
 def test_every_role_takes_every_form(tmp_path, form):
     program = f"{sys.executable} -S {ROOT}/{PROGRAM}"
-    (tmp_path / "members").write_text("n1 n2 n3")
+    (tmp_path / "common").mkdir()
+    (tmp_path / "common/members").write_text("n1 n2 n3")
     (tmp_path / "s.toml").write_text(
-        f'command = "{program} serve {{node}} {{here}}/members"\n'
+        f'command = "{program} serve {{node}} {{here}}/common/members"\n'
         + write_roles(form, program, has_members=True)
     )
     options = ("--nemesis=kill:leader,maintenance,membership", "--time-limit=8", "--interval=1", "--rate=4")
-    document = run_test(tmp_path, "--system=s.toml", *options, "--seed=1")
+    document = run_test(tmp_path, "--system=s.toml", *options, "--seed=1", "--share=./common")
     assert get_only_run(document)["outcome"] == "valid", document["text"]
     assert find_files_with_token(tmp_path / "store") == []
 
