@@ -1,53 +1,27 @@
-"""Builds packages (a nemesis with its schedule) from a seed, and combines several into one."""
+"""Combines the nemeses of several kinds of fault into one."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
-from random import Random
 from typing import Any
 
 from msgspec import structs
 
 from splitbrain.harness import generator as gen
 from splitbrain.harness.faults.kinds import get_fault_kind
-from splitbrain.harness.faults.plan import FaultOption, Place
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.generator.core import get_own_key
 from splitbrain.harness.systems import ABILITIES
-from splitbrain.harness.test import Environment, FaultSeries, Nemesis, Package
+from splitbrain.harness.test import Environment, Nemesis, Package
 from splitbrain.harness.worlds import CAPABILITIES, InjectionError
 from splitbrain.nemesis import values
-from splitbrain.nemesis.factory import Factory
 from splitbrain.nemesis.moments import repeat_at_moment
-from splitbrain.nemesis.option_tracks import schedule_packages
-from splitbrain.nemesis.schedule import DurationPreservingSchedule, FaultTiming, list_operations
 
 RUN_CAPABILITIES = {
     "upgrade": "upgrade anything: say to what, --upgrade-to=PROGRAM or --upgrade-to=NAME=VALUE"
 }
 """The capabilities that come from a run's options, each with the advice for a run that lacks it.
 `--nemesis=all` silently leaves their faults out."""
-
-
-def build_seeded_package(
-    name: str, factory: Factory, nodes: int, timing: FaultTiming, seed: int, capabilities: frozenset[str]
-) -> Package:
-    """Call `factory` to build the package of the nemesis `name`, with a random schedule that depends on
-    `seed`.
-
-    Raises UnknownTarget if `timing` names a target that the nemesis does not have.
-    """
-    stream, cycled = f"{seed}/nemesis/{name}", replace(timing, is_cycled=True, short_reigns=False)
-    package = factory(nodes, timing, Random(stream), capabilities)
-    if timing.duration and isinstance(package.generator, list):
-        package = replace(package, generator=DurationPreservingSchedule(gen.to_generator(package.generator)))
-
-    def draw(number: int) -> list[Operation]:
-        return list_operations(factory(nodes, cycled, Random(f"{stream}/{number}"), capabilities).generator)
-
-    [kind], fault = package.kinds, FaultOption(name, variants=timing.targets)
-    return replace(package, series=[FaultSeries(kind, kind, get_fault_kind(kind), fault, draw)])
 
 
 def describe_missing_capabilities(missing: frozenset[str], forbidden: Mapping[str, str]) -> str:
@@ -67,32 +41,26 @@ def describe_missing_capabilities(missing: frozenset[str], forbidden: Mapping[st
     return "; ".join([*parts, *sorted({why for name, why in forbidden.items() if name in missing})])
 
 
-def compose(
-    packages: Sequence[Package], *, name: str, skipped: Mapping[str, str], moment: Place | str | None = ""
-) -> Package:
-    """Combine several packages (nemeses with their schedules) into one package called `name`.
+def compose(packages: Sequence[Package], *, name: str, skipped: Mapping[str, str]) -> Package:
+    """Combine the nemeses of several packages into one package, which has no schedule yet.
 
-    Each nemesis keeps its own schedule. At the end of the run, the faults are healed in the order of
-    `packages`. `skipped` has the reason for each nemesis that was left out. If `moment` (the value of
-    `--moment`) is set, each fault waits for that event.
+    At the end of the run, the faults are healed in the order of `packages`. `skipped` has the reason for each
+    nemesis that was left out.
     """
     cores = [package.core for package in packages if package.core is not None]
-    whole = Package(
+    return Package(
         name=name,
         capabilities=frozenset[str]().union(*(package.capabilities for package in packages)),
         nemesis=ComposedNemesis([package.nemesis for package in packages]),
-        generator=None,
+        generator=gen.EXHAUSTED,
         final_generator=gen.concat(*(package.final_generator for package in packages)),
         marks=tuple(mark for package in packages for mark in package.marks),
         core=gen.concat(*cores) if cores else None,
-        asked=tuple(package.kinds for package in packages if package.generator is not None),
         safety_only=any(
             package.safety_only or get_fault_kind(package.name).safety_only for package in packages
         ),
         skipped=skipped,
-        series=[one for package in packages for one in package.series],
     )
-    return schedule_packages(whole, packages, moment)
 
 
 class ComposedNemesis:

@@ -1,17 +1,15 @@
-"""Checks a plan's faults against a run, and gives each a schedule of its own (`nemesis.tracks`)."""
+"""Checks a plan's faults against a run, and computes the times that the plan gives them."""
 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
 
 from msgspec import structs
 
-from splitbrain.harness import generator as gen
 from splitbrain.harness import limits
 from splitbrain.harness.faults.kinds import get_fault_kind
-from splitbrain.harness.faults.kinds.record import JITTER, PLANNED_FAULT, PLANNED_SECONDS
 from splitbrain.harness.faults.plan import (
     RELATIVE_ROLES,
     ROLES,
@@ -21,39 +19,19 @@ from splitbrain.harness.faults.plan import (
     InvalidFault,
     Links,
     PlannedFault,
-    Trigger,
     is_role_or_position,
 )
-from splitbrain.harness.generator import Generator, nanoseconds
-from splitbrain.harness.test import FaultSeries, Package
-from splitbrain.nemesis.aiming import AimedFault, PlanNemesis
-from splitbrain.nemesis.composition import compose
-from splitbrain.nemesis.moments import build_trigger
 from splitbrain.nemesis.schedule import (
     CONSTANT,
     LEAD_IN,
     SEVERAL_DATACENTERS,
-    DurationPreservingSchedule,
     FaultTiming,
-    list_operations,
 )
-from splitbrain.nemesis.sequences import ROLLING, SEQUENCES, STRAGGLER
-from splitbrain.nemesis.tracks import Track, schedule_tracks
+from splitbrain.nemesis.sequences import SEQUENCES, STRAGGLER
 
 USUAL_SECONDS = 5.0
 """The default length of a planned fault and of the quiet after it, unless a failover takes longer."""
 _ROLES_AMONG_EQUALS = ("leader", "next-leader", "follower", SUCCESSOR, "minority", "majority")
-
-
-@dataclass(frozen=True, slots=True)
-class ScheduledFault:
-    """A fault of a plan, with what its kind's factory has made of it."""
-
-    position: int
-    fault: PlannedFault
-    package: Package
-    redraw: Callable[[int, bool], Package]
-    """Builds the package again, from the random stream with this number, and with `FaultTiming.is_cycled`."""
 
 
 def compute_min_plan_seconds(plan: FaultPlan, fault_seconds: float = 0.0) -> float:
@@ -150,170 +128,36 @@ def compute_own_timing(plan: FaultPlan, fault: PlannedFault, timing: FaultTiming
     if fault.trigger.at and fault.trigger.at.is_armed:
         timing = replace(timing, place=fault.trigger.at.text)
     timing = replace(timing, targets=variants, narrows=True, amount=fault.by)
-    if not _is_exact(fault):
+    if not is_exact(fault):
         duration = fault.duration or timing.duration
         return replace(timing, interval=fault.every or timing.interval, duration=duration)
     start, duration, every = _compute_exact_times(plan, fault, timing.fault_seconds)
-    is_single = not fault.every and (fault.trigger.anchor or (_has_start(fault) and not fault.times))
+    is_single = not fault.every and (fault.trigger.anchor or (has_start(fault) and not fault.times))
     count = 1 if is_single else max(0, int((timing.time_limit - start - duration + 1e-9) / every)) + 1
-    length = timing.time_limit if _ends_with_anchor(fault) else duration
+    length = timing.time_limit if ends_with_anchor(fault) else duration
     periods = tuple((turn * every, turn * every + length) for turn in range(count))
     return replace(timing, interval=every, duration=duration, periods=periods)
 
 
-def compose_tracks(
-    plan: FaultPlan, scheduled: Sequence[ScheduledFault], *, name: str, skipped: Mapping[str, str]
-) -> Package:
-    """Combine the faults, which are in the order of their healing, into one package."""
-    whole = compose([*{one.package.kinds: one.package for one in scheduled}.values()], name=name, skipped={})
-    tracks, aimed, series = [], {}, []
-    faults = _inherit_moment(plan, [one.fault for one in scheduled])
-    for one, fault in sorted(zip(scheduled, faults, strict=True), key=lambda pair: pair[0].position):
-        label = fault.get_label(one.package.name, one.position)
-        fields = {
-            PLANNED_FAULT: label,
-            PLANNED_SECONDS: _is_exact(fault) and not fault.until and fault.duration,
-            JITTER: fault.trigger.at and fault.trigger.at.jitter,
-        }
-        nemesis = one.package.nemesis
-        aimed[label] = AimedFault(
-            fault,
-            nemesis,
-            label,
-            fields={name: value for name, value in fields.items() if value},
-            is_exact=_is_exact(fault),
-        )
-        tracks.append(_build_track(one, aimed[label]))
-        series.append(_build_series(one, aimed[label]))
-    required = [frozenset({label}) for label, one in aimed.items() if not one.fault.is_optional]
-    return replace(
-        whole,
-        capabilities=whole.capabilities.union(*(one.package.capabilities for one in scheduled)),
-        nemesis=PlanNemesis(whole.nemesis, aimed),
-        generator=schedule_tracks(tracks),
-        asked=(*required, *[frozenset(aimed)] * (len(required) < len(aimed))),
-        series=series,
-        rotations=frozenset(label for label, one in aimed.items() if is_rotation(one.fault)),
-        skipped={
-            **skipped,
-            **dict.fromkeys(_iter_unused_options(plan), "each fault of the plan has its own"),
-        },
-    )
-
-
-def is_rotation(fault: PlannedFault) -> bool:
-    """Return whether the fault hits every server in turn if the run is long enough."""
-    return ROLLING in fault.variants and not (fault.all_victims or fault.times or fault.trigger.anchor)
-
-
-def _build_track(scheduled: ScheduledFault, aimed: AimedFault) -> Track:
-    def draw_round(number: int) -> Generator:
-        package = scheduled.redraw(number, False) if number else scheduled.package
-        source = package.generator
-        if isinstance(source, list):
-            source = [
-                aimed.name_victims(step) if isinstance(step, gen.Operation) else step for step in source
-            ]
-        return DurationPreservingSchedule(gen.to_generator(source))
-
-    fault, trigger, [kind] = aimed.fault, aimed.fault.trigger, scheduled.package.kinds
-    return Track(
-        gen.EXHAUSTED if trigger.anchor else draw_round(0),
-        key=aimed.label,
-        kind=kind,
-        find_watch=aimed.find_watch,
-        is_exact=_is_exact(fault),
-        name=fault.name,
-        trigger=trigger,
-        draw_round=draw_round,
-        ends_with_anchor=_ends_with_anchor(fault),
-        starts_left=fault.times or math.inf,
-        late_ns=nanoseconds(_get_start_seconds(fault)),
-        may_start=not trigger.anchor,
-    )
-
-
-def _build_series(scheduled: ScheduledFault, aimed: AimedFault) -> FaultSeries:
-    def draw(number: int) -> list[gen.Operation]:
-        return [*map(aimed.name_victims, list_operations(scheduled.redraw(number, True).generator))]
-
-    fault, [kind] = aimed.fault, scheduled.package.kinds
-    return FaultSeries(
-        aimed.label,
-        aimed.label,
-        get_fault_kind(kind),
-        fault,
-        draw,
-        may_repeat=fault.trigger == Trigger() and not fault.times,
-        find_watch=aimed.find_watch,
-    )
-
-
-def assign_timings(plan: FaultPlan, series: Sequence[FaultSeries], *, is_drawn: bool) -> list[FaultSeries]:
-    """Return the series, each with who times it. `is_drawn` says that the seed draws the plan's times."""
-    overlaps = bool(plan.moment or plan.images or (is_drawn and plan.mixture)) or any(
-        _is_sequence(fault) or fault.trigger.at or fault.trigger.during or fault.is_irregular
-        for fault in plan.faults
-    )
-
-    def assign(one: FaultSeries) -> FaultSeries:
-        fault, has_run_times = one.fault, plan.interval or plan.duration
-        if fault.until:
-            return replace(one, timing="until")
-        has_own_times = fault.every or fault.duration or fault.times or fault.trigger != Trigger()
-        adds = one.kind.isolates_nodes and not (has_own_times or fault.is_irregular or fault.links)
-        one = replace(one, may_test_availability=adds and not (has_run_times or plan.moment or plan.images))
-        # In a mixture, one kind of restart is as good as the next for seeing a recovery from them.
-        if overlaps or CONSTANT in fault.variants or (plan.mixture and one.kind.needs_restart):
-            return replace(one, timing="overlapping")
-        return replace(one, timing="given" if has_run_times or plan.mixture or _is_exact(fault) else "open")
-
-    return [*map(assign, series)]
-
-
-def _inherit_moment(plan: FaultPlan, faults: Sequence[PlannedFault]) -> list[PlannedFault]:
-    """Give `--moment` to those of the faults that have no place of their own."""
-    actions = [get_fault_kind(kind).operator_action for kind in plan.kinds]
-
-    def inherit(fault: PlannedFault) -> PlannedFault:
-        is_action = get_fault_kind(fault.kind).operator_action
-        given = build_trigger(plan.moment, is_action, actions) if plan.moment else None
-        if given is None or fault.trigger.at:
-            return fault
-        trigger = structs.replace(fault.trigger, at=given.at, timeout=given.timeout, seen_on=given.seen_on)
-        return structs.replace(fault, trigger=trigger)
-
-    return [*map(inherit, faults)]
-
-
-def _iter_unused_options(plan: FaultPlan) -> Iterator[str]:
-    if plan.moment and _inherit_moment(plan, plan.faults) == [*plan.faults]:
-        yield "--moment"
-    if plan.interval and all(one.every or one.trigger.anchor or _has_start(one) for one in plan.faults):
-        yield "--interval"
-    if plan.duration and all(one.duration or _ends_with_anchor(one) for one in plan.faults):
-        yield "--fault-duration"
-
-
-def _has_start(fault: PlannedFault) -> bool:
+def has_start(fault: PlannedFault) -> bool:
     return fault.trigger.start is not None
 
 
-def _is_exact(fault: PlannedFault) -> bool:
-    is_timed = fault.every or fault.duration or fault.times or fault.trigger.anchor or _has_start(fault)
-    return bool(is_timed) and not (fault.is_irregular or _is_sequence(fault))
+def is_exact(fault: PlannedFault) -> bool:
+    is_timed = fault.every or fault.duration or fault.times or fault.trigger.anchor or has_start(fault)
+    return bool(is_timed) and not (fault.is_irregular or is_sequence(fault))
 
 
-def _is_sequence(fault: PlannedFault) -> bool:
+def is_sequence(fault: PlannedFault) -> bool:
     return not {*SEQUENCES, STRAGGLER}.isdisjoint(fault.variants)
 
 
-def _ends_with_anchor(fault: PlannedFault) -> bool:
+def ends_with_anchor(fault: PlannedFault) -> bool:
     return bool(fault.trigger.during) and not (fault.duration or fault.every)
 
 
-def _get_start_seconds(fault: PlannedFault) -> float:
-    has_lead_in = _is_exact(fault) and not (fault.trigger.anchor or _has_start(fault))
+def get_start_seconds(fault: PlannedFault) -> float:
+    has_lead_in = is_exact(fault) and not (fault.trigger.anchor or has_start(fault))
     return LEAD_IN if has_lead_in else fault.trigger.start or 0.0
 
 
@@ -321,7 +165,7 @@ def _compute_exact_times(plan: FaultPlan, fault: PlannedFault, fault_seconds: fl
     """Return the first start, the duration and the time between starts, with defaults filled in."""
     usual, every = max(USUAL_SECONDS, fault_seconds), fault.every or plan.interval
     duration = fault.duration or plan.duration or (every / 2 if every else usual)
-    return _get_start_seconds(fault), duration, max(duration, every or duration + max(duration, usual))
+    return get_start_seconds(fault), duration, max(duration, every or duration + max(duration, usual))
 
 
 def _iter_end_times(plan: FaultPlan, fault_seconds: float) -> Iterator[float]:
@@ -335,7 +179,7 @@ def _iter_end_times(plan: FaultPlan, fault_seconds: float) -> Iterator[float]:
             start = turns_end + (fault.trigger.start or 0) if turns_end else start
             turns_end = start + duration
         start += starts[fault.trigger.during] + ends[fault.trigger.after]
-        is_sized = _is_exact(fault) and not _ends_with_anchor(fault)
+        is_sized = is_exact(fault) and not ends_with_anchor(fault)
         if is_sized and get_fault_kind(fault.kind).is_exclusive:  # such faults take turns
             for begin, end in sorted(taken.setdefault(fault.kind, [])):
                 if begin < start + duration and start < end:
@@ -379,7 +223,7 @@ def _iter_mistakes(
         )
     if CONSTANT in fault.variants and (fault.duration or fault.every or fault.times or fault.trigger.during):
         yield "variant", f"{CONSTANT} lasts until the time limit; remove the fault's timing, or this variant"
-    if fault.trigger.after and _is_sequence(fault):
+    if fault.trigger.after and is_sequence(fault):
         yield "after", "a sequence does not end by itself; use `during` or `start`"
-    if fault.until and (_is_sequence(fault) or CONSTANT in fault.variants):
+    if fault.until and (is_sequence(fault) or CONSTANT in fault.variants):
         yield "until", "this variant has its own timing; remove it, and list each target as a fault"

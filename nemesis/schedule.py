@@ -25,21 +25,13 @@ from dataclasses import dataclass, field, replace
 from random import Random
 from typing import Any
 
-import msgspec
-
-from splitbrain.harness.faults.kinds import FaultRecord
-from splitbrain.harness.faults.operations import is_fault_start
 from splitbrain.harness.generator import (
     Context,
-    Generator,
     Operation,
     Source,
-    Step,
     nanoseconds,
     to_generator,
 )
-from splitbrain.harness.generator.core import GeneratorWrapper
-from splitbrain.harness.history import NEMESIS, Op
 from splitbrain.harness.records.options import Roles
 
 LEADER = "leader"
@@ -115,43 +107,6 @@ class FaultTiming:
 
 class UnknownTarget(Exception):
     """The error for a target name that a nemesis does not have. The message lists the valid targets."""
-
-
-class DurationPreservingSchedule(GeneratorWrapper, frozen=True):
-    """A wrapper that delays the rest of a fault schedule whenever a fault starts late, so that the fault
-    keeps its planned length.
-
-    A start may take seconds, for example to find a leader. Without the delay, a stop that became due
-    meanwhile would follow at once.
-    """
-
-    late_ns: int = 0
-    starting: str | None = None
-    """The function of the start that is under way."""
-    invoked_ns: int | None = None
-
-    def op(self, context: Context) -> Step:
-        step = self.source.op(context.with_time(0))  # at time 0, an operation keeps its planned time
-        if not isinstance(step, tuple):
-            return step
-        planned, source = step
-        assert planned.time is not None
-        operation = msgspec.structs.replace(planned, time=max(context.time, planned.time + self.late_ns))
-        if not is_fault_start(planned.f):
-            return operation, DurationPreservingSchedule(source, self.late_ns)
-        return operation, DurationPreservingSchedule(
-            source, max(self.late_ns, context.time - planned.time), planned.f
-        )
-
-    def update(self, context: Context, event: Op) -> Generator:
-        source = self.source.update(context, event)
-        if event.process != NEMESIS or event.f != self.starting:
-            return self if source is self.source else msgspec.structs.replace(self, source=source)
-        if self.invoked_ns is None:
-            return DurationPreservingSchedule(source, self.late_ns, self.starting, event.time)
-        if FaultRecord.decode(event.value).moment:  # the track adds that wait
-            return DurationPreservingSchedule(source, self.late_ns)
-        return DurationPreservingSchedule(source, self.late_ns + event.time - self.invoked_ns)
 
 
 def compute_min_seconds_per_fault(fault_seconds: float) -> float:

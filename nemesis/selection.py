@@ -11,31 +11,22 @@ from msgspec import structs
 
 from splitbrain.harness.faults.kinds import STALLED_DISK, get_fault_kind
 from splitbrain.harness.faults.plan import FaultOption, FaultPlan, InvalidFault, NemesisError, PlannedFault
-from splitbrain.harness.faults.plan_text import format_place, format_plan, parse_plan
+from splitbrain.harness.faults.plan_text import format_plan, parse_plan
 from splitbrain.harness.faults.survival import Survival
 from splitbrain.harness.test import Package
 from splitbrain.harness.worlds import shapes
 from splitbrain.harness.worlds.capabilities import DISK_JOURNAL
 from splitbrain.nemesis import custom
+from splitbrain.nemesis.builder import FaultSource, assign_timings, build_faults
 from splitbrain.nemesis.catalogue import list_all_factories, list_nemesis_factories
 from splitbrain.nemesis.composition import (
     NONE,
     RUN_CAPABILITIES,
-    build_seeded_package,
-    compose,
     describe_missing_capabilities,
 )
 from splitbrain.nemesis.disk import STALLED
 from splitbrain.nemesis.factory import Factory
-from splitbrain.nemesis.planned import (
-    ScheduledFault,
-    assign_timings,
-    compose_tracks,
-    compute_own_timing,
-    describe_services,
-    fit_plan_to_run,
-    is_rotation,
-)
+from splitbrain.nemesis.planned import compute_own_timing, describe_services, fit_plan_to_run
 from splitbrain.nemesis.schedule import FaultTiming, UnknownTarget
 from splitbrain.nemesis.swarm import build_swarm_package
 
@@ -94,8 +85,7 @@ def build_package(
     if "kill" in forbidden and any(place and place.event == "election" for place in places):
         raise NemesisError(f"an election may need a kill of the leader: {forbidden['kill']}")
     if plan.mixture == "swarm":
-        moment = format_place(plan.moment) if plan.moment else ""
-        return build_swarm_package(capabilities, nodes, timing, seed, forbidden, moment)
+        return build_swarm_package(plan, capabilities, nodes, timing, seed, forbidden)
     skipped: dict[str, str] = {}
     if plan.mixture == "all":
         survival, unasked = Survival(timing.roles.survives), RUN_CAPABILITIES.keys() - capabilities
@@ -118,7 +108,7 @@ def build_package(
     ]
     turns = {position: (number, len(taking_turns)) for number, position in enumerate(taking_turns)}
 
-    def schedule(position: int, fault: PlannedFault, factory: Factory) -> ScheduledFault:
+    def schedule(position: int, fault: PlannedFault, factory: Factory) -> tuple[FaultSource, Package]:
         own = replace(
             timing,
             targets=fault.variants,
@@ -128,14 +118,10 @@ def build_package(
         )
         own = compute_own_timing(plan, fault, own)
 
-        def draw(number: int, is_cycled: bool = False) -> Package:
-            if is_plain:
-                return build_seeded_package(fault.kind, factory, nodes, own, seed, capabilities)
-            random = Random(f"{seed}/fault/{position}/{number}")
-            return factory(nodes, replace(own, is_cycled=is_cycled), random, capabilities)
-
+        stream = f"{seed}/nemesis/{fault.kind}" if is_plain else f"{seed}/fault/{position}"
+        source = FaultSource(position, fault, factory, nodes, own, capabilities, stream, is_plain)
         try:
-            return ScheduledFault(position, fault, draw(0), draw)
+            return source, source.package
         except UnknownTarget as error:
             is_victim = not isinstance(fault, FaultOption) and {*given.faults[position].victims} & {
                 *fault.variants
@@ -146,10 +132,10 @@ def build_package(
             why += describe_services(timing)
             raise _blame(plan, position, "target" if is_victim else "variant", why) from error
 
-    chosen: list[ScheduledFault] = []
+    chosen: list[FaultSource] = []
     in_part: dict[str, str] = {}
-    for one in starmap(schedule, faults):
-        kind, lacking = one.fault.kind, one.package.capabilities - capabilities
+    for one, package in starmap(schedule, faults):
+        kind, lacking = one.fault.kind, package.capabilities - capabilities
         if nodes < 2 and lacking & _LINK_CAPABILITIES:
             skipped[kind] = "links need at least 2 nodes (--nodes)"
         elif lacking:
@@ -157,19 +143,13 @@ def build_package(
             skipped[kind] = why + _suggest_milder_kind(kind, capabilities)
         else:
             chosen.append(one)
-            if others := one.package.wants & forbidden.keys():
+            if others := package.wants & forbidden.keys():
                 in_part[f"a part of {kind}"] = describe_missing_capabilities(others, forbidden)
         if lacking and not is_plain:
             raise InvalidFault(one.position, "kind", f"{kind}: {skipped[kind]}; change the fault or the run")
     if skipped and not plan.mixture:
         raise NemesisError("; ".join(f"{kind}: {why}" for kind, why in skipped.items()))
-    if is_plain:
-        packages = [one.package for one in chosen]
-        whole = compose(packages, name=name, skipped=skipped | in_part, moment=plan.moment)
-        rotations = frozenset(one.fault.kind for one in chosen if is_rotation(one.fault))
-        whole = replace(whole, rotations=rotations)
-    else:
-        whole = compose_tracks(plan, chosen, name=name, skipped=in_part)
+    whole = build_faults(plan, chosen, name=name, skipped=skipped | in_part)
     return replace(
         whole,
         series=assign_timings(plan, whole.series, is_drawn=not timing.fault_seconds),

@@ -16,13 +16,14 @@ from dataclasses import replace
 from random import Random
 
 from splitbrain.harness.faults.kinds import KINDS, STARTUP_KINDS
-from splitbrain.harness.faults.plan import NemesisError
+from splitbrain.harness.faults.plan import FaultOption, FaultPlan, NemesisError
 from splitbrain.harness.faults.survival import Survival
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.test import Package
 from splitbrain.nemesis import maintenance, membership, sequences, startup
+from splitbrain.nemesis.builder import FaultSource, build_faults
 from splitbrain.nemesis.catalogue import list_nemesis_factories
-from splitbrain.nemesis.composition import build_seeded_package, compose, describe_missing_capabilities
+from splitbrain.nemesis.composition import describe_missing_capabilities
 from splitbrain.nemesis.disk import build_broken_disk_package
 from splitbrain.nemesis.schedule import PERIODS, FaultTiming
 
@@ -43,12 +44,12 @@ HARSH_CHANGES = 1 / 2
 
 
 def build_swarm_package(
+    plan: FaultPlan,
     capabilities: frozenset[str],
     nodes: int,
     timing: FaultTiming,
     seed: int,
     forbidden: Mapping[str, str],
-    moment: str = "",
 ) -> Package:
     """Return a package with a random subset of the faults that the world supports. `seed` determines the
     subset and its schedule.
@@ -92,25 +93,28 @@ def build_swarm_package(
         drawn.append("disk")
     if core:  # a majority of the nodes must be a quorum
         capabilities = maintenance.remove_shrinking_operations(capabilities)
-    has_stages = capabilities >= startup.CAPABILITIES and not timing.long_fault_seconds and not moment
-    packages: list[Package] = []
+    has_stages = capabilities >= startup.CAPABILITIES and not timing.long_fault_seconds and not plan.moment
+    parts: list[FaultSource | Package] = []
     for name, factory in factories.items():
         stream = Random(f"{seed}/swarm/{name}/period") if name == "syscall" else random
         own = replace(timing, period=stream.choice(PERIODS))
         if has_stages and (name == "membership" or not timing.short_reigns):
             own = replace(own, targets=_draw_targets(name, nodes, capabilities, seed))
-        package = build_seeded_package(name, factory, nodes, own, seed, capabilities)
         if name in drawn:
-            packages.append(package)
+            fault = FaultOption(name, variants=own.targets)
+            stream_name = f"{seed}/nemesis/{name}"
+            parts.append(
+                FaultSource(len(parts), fault, factory, nodes, own, capabilities, stream_name, is_option=True)
+            )
         elif name == "kill" and core:
-            packages.append(replace(factory(nodes, own, random, capabilities), generator=None))
+            parts.append(factory(nodes, own, random, capabilities))
     skipped = {
         name: describe_missing_capabilities(needed, forbidden)
         for name, needed in lacking.items()
         if needed & forbidden.keys()
     }
     skipped |= {name: why for name, why in unsurvived.items() if name in lacking and not lacking[name]}
-    made = compose(packages, name="swarm", skipped=skipped, moment=moment)
+    made = build_faults(plan, parts, name="swarm", skipped=skipped)
     # The user named no kind, so it is enough if any of them takes effect.
     asked = (frozenset[str]().union(*made.asked),)
     early = Random(f"{seed}/swarm/startup")

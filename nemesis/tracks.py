@@ -1,4 +1,4 @@
-"""The scheduler of faults. Options, plans and scripts all become tracks, and `TriggeredSchedule` merges them.
+"""Emits the faults that have given or drawn times. Each has a track, and `TriggeredSchedule` merges them.
 
 Rules
 -----
@@ -11,6 +11,8 @@ Rules
    needs a steady cluster. A stop is never held back.
 5. A track that follows another one begins a new round at each start (`during`) or end (`after`) of that one,
    unless its own last round is still under way.
+6. A start may take seconds, for example to find a leader. A track that keeps its lengths is postponed by
+   that time too. Otherwise a stop that became due meanwhile follows at once.
 """
 
 from __future__ import annotations
@@ -55,6 +57,8 @@ class Track(msgspec.Struct, frozen=True):
     """Whether the source decides itself if an operation waits for the earlier ones."""
     is_exact: bool = False
     """Whether the user has chosen its times, so that a late start must be reported."""
+    keeps_lengths: bool = False
+    """Whether a late start postpones the rest of the track."""
     name: str = ""
     trigger: Trigger = Trigger()
     draw_round: Callable[[int], Generator] | None = None
@@ -68,6 +72,8 @@ class Track(msgspec.Struct, frozen=True):
     awaited_events: tuple[tuple[str, Hashable], ...] = ()
     """The function and the key of each event that its operations have yet to record."""
     waiting_since_ns: int | None = None
+    invoked_ns: int = 0
+    """When its last operation began."""
     is_cued: bool = False
     """Whether the wait of its next start is over."""
 
@@ -102,6 +108,8 @@ class Track(msgspec.Struct, frozen=True):
             if self.is_exact and not self.is_cued and delay_ns >= nanoseconds(REPORTED_DELAY_SECONDS):
                 operation = replace(operation, value={START_DELAY: delay_ns / 1e9, _TARGET: planned.value})
             track = replace(self, source=rest, is_cued=False)
+            if self.keeps_lengths:
+                track = track._postpone(self._compute_lateness_ns(planned))
             if self.state == "idle":
                 track = replace(track, state="starting", starts_left=self.starts_left - 1)
         events = ((operation.f, operation.key),) * 2 if operation.kind == "invoke" else ()
@@ -118,7 +126,7 @@ class Track(msgspec.Struct, frozen=True):
         if own in awaited:  # the invocation
             if is_stop and self.state == "active":
                 return replace(track, state="stopping", may_start=self.may_start and not self.trigger.after)
-            return track
+            return replace(track, invoked_ns=event.time)
         if is_stop:
             return replace(track, state="idle")
         if event.f == AWAIT_MOMENT and self.waiting_since_ns is not None:
@@ -127,9 +135,10 @@ class Track(msgspec.Struct, frozen=True):
         if not is_fault_start(event.f):
             return track
         record = decode_record(self.kind, event.value)
-        return replace(track, state="active")._postpone(
-            nanoseconds(record.waited or 0) if record.moment else 0
-        )
+        track = replace(track, state="active")
+        if record.moment:
+            return track._postpone(nanoseconds(record.waited or 0))
+        return track._postpone(event.time - self.invoked_ns) if self.keeps_lengths else track
 
     def follow(self, anchor: Track, now_ns: int) -> Track:
         """Return the track after the state of `anchor`, which it follows, has changed."""
@@ -144,6 +153,14 @@ class Track(msgspec.Struct, frozen=True):
         late_ns = now_ns + nanoseconds(self.trigger.start or 0)
         source = self.draw_round(self.rounds)
         return replace(self, source=source, late_ns=late_ns, rounds=self.rounds + 1, may_start=True)
+
+    def _compute_lateness_ns(self, start: Operation) -> int:
+        """Return by how much the track's next operation, which is emitted as `start`, is overdue."""
+        step = self.source.op(Context.initial(0))
+        if not isinstance(step, tuple):
+            return 0
+        planned_ns = (step[0].time or 0) + self.late_ns
+        return max(0, (start.time or 0) - planned_ns)
 
     def _postpone(self, time_ns: int) -> Track:
         return self if self.key is None else replace(self, late_ns=self.late_ns + time_ns)

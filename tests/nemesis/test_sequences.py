@@ -16,7 +16,7 @@ from splitbrain.harness.run.loop import run_synchronously
 from splitbrain.harness.run.progress import PhaseRecorder
 from splitbrain.nemesis import NemesisError
 from splitbrain.nemesis.moments import parse_moment_option
-from splitbrain.nemesis.schedule import DurationPreservingSchedule
+from splitbrain.nemesis.tracks import Track, schedule_tracks
 from tests.support import commands
 
 SMALL = ["--world=sim", "--nodes=3", "--rate=5", "--concurrency=3", "--seed=1"]
@@ -118,7 +118,8 @@ def test_a_fault_that_starts_late_keeps_its_length():
     def complete(begun):
         return msgspec.structs.replace(begun, time=begun.time + 3 * SECOND)
 
-    events = simulate(gen.nemesis(DurationPreservingSchedule(schedule)), complete)
+    track = Track(schedule, key="kill", kind="kill", keeps_lengths=True)
+    events = simulate(gen.nemesis(schedule_tracks([track])), complete)
     assert [event.time // SECOND for event in events] == [2, 5, 6, 9, 9, 12, 14, 17]
 
 
