@@ -16,7 +16,7 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness.crash_images.history import end_by_crash
 from splitbrain.harness.generator import Context, Generator, Operation, Source, Step
 from splitbrain.harness.history import NEMESIS, Op
-from splitbrain.harness.run.phases import CLIENTS_STREAM
+from splitbrain.harness.run.pacing import CLIENTS_STREAM
 from splitbrain.harness.test import Test
 
 _SAMPLES = 50

@@ -40,7 +40,7 @@ from splitbrain.harness.history.op import decode_lines
 from splitbrain.harness.reading.judge.resumed import UNJUDGED
 from splitbrain.harness.run.continuation import Continuation
 from splitbrain.harness.run.crowding import CpuLoadMonitor
-from splitbrain.harness.run.phases import pace_clients
+from splitbrain.harness.run.pacing import pace_clients
 from splitbrain.harness.run.startup import await_serving_nodes
 from splitbrain.harness.runner import CheckedRun, Run, Supervisor, Watchers, run_and_check, write_record
 from splitbrain.harness.store import Results

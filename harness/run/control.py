@@ -18,7 +18,7 @@ from splitbrain.checkers.evidence.control import Control
 from splitbrain.harness.faults.operations import CONTROL
 from splitbrain.harness.history import NEMESIS, History, Op
 from splitbrain.harness.history.op import decode_lines
-from splitbrain.harness.run.phases import pace_clients
+from splitbrain.harness.run.pacing import pace_clients
 from splitbrain.harness.run.planned_exits import find_comparison_seconds
 from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.test import Script, Test

@@ -48,6 +48,8 @@ class PhaseDriver:
         self.recorder = recorder
         self.problems = problems
         self.phase = "setup"
+        self.first_success_ns = 0
+        """When a client's operation first succeeded, or 0 if none has."""
         self.last_success_ns = 0
         """When a client's operation last succeeded."""
         self.baseline: list[Op] = []

@@ -282,11 +282,6 @@ class Interpreter:
         finally:
             self._needs_clients = None
 
-    def move_deadline(self, nanoseconds: int) -> None:
-        """Move the deadline of the current call of `run`, in addition to any `extend_deadline`."""
-        if self._deadline is not None:
-            self._deadline += nanoseconds
-
     def extend_deadline(self, nanoseconds: int, cause: Hashable = None) -> None:
         """Postpone the deadline of the current call of `run`.
 

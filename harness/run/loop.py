@@ -60,7 +60,8 @@ from splitbrain.harness.run.final_phase import HasLongFinalPhase
 from splitbrain.harness.run.harm_watch import HarmWatch
 from splitbrain.harness.run.interruptions import Interruptions
 from splitbrain.harness.run.measured_writes import MeasuredWrites
-from splitbrain.harness.run.phases import PhaseRunner, get_burst_size
+from splitbrain.harness.run.pacing import get_burst_size
+from splitbrain.harness.run.phases import PhaseRunner
 from splitbrain.harness.run.probe_restarts import report_probe_restarts
 from splitbrain.harness.run.problems import Problem, Problems
 from splitbrain.harness.run.recorder import Recorder, UnwritableHistory

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import nullcontext, suppress
+from functools import partial
 from typing import Any, Protocol, runtime_checkable
 
 from splitbrain.harness import generator as gen
@@ -12,35 +12,34 @@ from splitbrain.harness.faults.operations import COLLECT_ASSERTIONS, is_fault_op
 from splitbrain.harness.faults.timeline import list_cluster_fault_states
 from splitbrain.harness.generator import Generator, Operation
 from splitbrain.harness.generator.core import get_own_key
-from splitbrain.harness.generator.timing import stagger_bursts
 from splitbrain.harness.history import COMPARE, NEMESIS, Op
 from splitbrain.harness.reading.judge.windows import Terms, list_windows
 from splitbrain.harness.run import aftermath, assertions, final_phase, lateness, replicas, rotations
 from splitbrain.harness.run.client_restarts import ClientRestarts
 from splitbrain.harness.run.continuation import Continuation, ContinuationPhase
 from splitbrain.harness.run.crowding import CpuLoadMonitor
-from splitbrain.harness.run.cycle import Ended, FaultCycle, HasBackgroundWork
+from splitbrain.harness.run.cycle import FaultCycle, HasBackgroundWork
 from splitbrain.harness.run.driver import PhaseDriver, ReactionWatch
 from splitbrain.harness.run.evidence import (
     extend_baseline,
     keep_completion,
 )
-from splitbrain.harness.run.fault_order import has_own_schedule, keep_order
-from splitbrain.harness.run.first_success import FirstSuccessWait, postpone
 from splitbrain.harness.run.harm_watch import HarmWatch
 from splitbrain.harness.run.injection import FaultInjector
 from splitbrain.harness.run.interpreter import PATIENCE, Interpreter
 from splitbrain.harness.run.live_service import LiveService
+from splitbrain.harness.run.pacing import pace_clients
 from splitbrain.harness.run.problems import Problems
 from splitbrain.harness.run.recorder import Recorder
 from splitbrain.harness.run.recovery import RecoveryPhase
-from splitbrain.harness.run.turns import TurnTaker, has_cycled_main_phase
+from splitbrain.harness.run.scheduler import Scheduler
+from splitbrain.harness.run.turns import TurnTaker
 from splitbrain.harness.store.signatures import DIVERGED
 from splitbrain.harness.systems.declared import find_longest_recovery
 from splitbrain.harness.systems.lookups import LeaderLookupRecorder
 from splitbrain.harness.systems.support import client_program
 from splitbrain.harness.systems.support.local_reads import find_replicas
-from splitbrain.harness.test import Environment, InteractiveNemesis, Test
+from splitbrain.harness.test import Environment, InteractiveNemesis, Script, Test
 from splitbrain.harness.workload_profile import get_profile
 from splitbrain.harness.worlds import (
     Cluster,
@@ -48,28 +47,13 @@ from splitbrain.harness.worlds import (
 from splitbrain.harness.worlds.cluster import ClusterWithClientHosts
 from splitbrain.harness.worlds.fast_loop import convert_real_to_loop_seconds, speed_up_running_loop
 
+_Phase = Callable[[], Awaitable[None]]
+
 NEMESIS_TIMEOUT = 60.0
 """Seconds after which a fault counts as not injected."""
 
 _SERVICE_SECONDS_AFTER_FAILURE = 3.0
 """How long a failed run waits for the system to serve again, so that its final reads can show a loss."""
-
-_PEAK_NS = 6_000_000_000
-"""How long the peak rate lasts: an election, and the service after it. A longer wait is for a system that is
-late, and full processors would excuse that."""
-
-_CROWD_CLIENTS, _CROWD_RATE = 100, 1000
-"""From so many clients and operations a second on, they start in bursts."""
-
-CLIENTS_STREAM = "clients"
-"""The name of the workload's random stream."""
-
-
-@runtime_checkable
-class SendsBursts(Protocol):
-    """A workload whose operations start several at a time, so that they contend at any rate."""
-
-    def get_burst_size(self, test: Test) -> int: ...
 
 
 @runtime_checkable
@@ -91,26 +75,6 @@ class FollowsWorkload(Protocol):
     """A `ClusterObserver` that wraps the workload's generator."""
 
     def follow_workload(self, source: gen.Source) -> gen.Source: ...
-
-
-def pace_clients(test: Test, source: gen.Source, get_change_ns: Callable[[], int] = lambda: 0) -> Generator:
-    """Return the workload's operations at the test's rate, and at its peak rate after the last change."""
-    speed = (test.peak_rate or 0) / test.rate
-
-    def get_speed(time_ns: int) -> float:
-        return speed if time_ns < get_change_ns() + _PEAK_NS else 1.0
-
-    paced = stagger_bursts(1 / test.rate, get_burst_size(test), source, get_speed if speed > 1 else None)
-    return gen.with_own_random_stream(CLIENTS_STREAM, paced)
-
-
-def get_burst_size(test: Test) -> int:
-    """Return how many of the workload's operations start at a time."""
-    if isinstance(test.workload, SendsBursts):
-        return test.workload.get_burst_size(test)
-    # A busy event loop cannot time single operations at a high rate, and would send a fraction of them.
-    is_crowd = test.concurrency >= _CROWD_CLIENTS and test.rate >= _CROWD_RATE
-    return test.concurrency // 4 if is_crowd else 1
 
 
 class PhaseRunner:
@@ -160,7 +124,8 @@ class PhaseRunner:
             on_injection_failure=self._stop_on_failed_injection,
         )
         self.driver = PhaseDriver(interpreter, recorder, problems, on_phase)
-        if isinstance(test.workload, WatchesReaction) and test.script is None and test.resumption is None:
+        is_generated = test.script is None and test.resumption is None
+        if isinstance(test.workload, WatchesReaction) and is_generated:
             self.driver.reaction = test.workload.create_reaction_watch(test)
         self._restarts = ClientRestarts(test, cluster, self.driver)
         self._unfamiliar = lateness.UnfamiliarResponses()
@@ -181,11 +146,22 @@ class PhaseRunner:
         self._cycle = cycle = FaultCycle(
             test, self.driver, environment, self.injector, service, self._recover_between_faults
         )
-        is_fixed = test.script is not None or test.resumption is not None or has_own_schedule(test)
-        self._has_cycles = bool(test.nemesis.series) and test.has_load and not is_fixed
-        self._turns = TurnTaker(
+        self._takes_turns = is_generated and test.has_load and bool(test.nemesis.series)
+        turns = TurnTaker(
             test, self.driver, cycle, self.injector, service, shares_processors=crowding is not None
         )
+        self._scheduler = Scheduler(
+            test,
+            self.driver,
+            cycle,
+            turns if self._takes_turns else None,
+            heal=self._heal_all_faults,
+            run_until=self._run_until,
+        )
+        self._clients: Generator | None = None
+        """The clients' remaining operations, or None if the phases that need them are to be left out."""
+        self._may_add_operations = is_generated and test.cluster_observer is None
+        """Whether the run may send more operations. A replay and crash images have fixed ones."""
         nemesis = test.nemesis.nemesis
         self._interactive = nemesis if isinstance(nemesis, InteractiveNemesis) else None
         if self._interactive is not None:
@@ -224,7 +200,8 @@ class PhaseRunner:
         script, recorder = self.test.script, self.driver.recorder
         self.injector.replay_leader_lookups(() if script is None else script.lookups)
         try:
-            await self._run_all_phases()
+            for phase in self._list_phases():
+                await phase()
         finally:
             unfinished = self.injector.list_unfinished_operations()
             self.injector.close()
@@ -244,7 +221,7 @@ class PhaseRunner:
 
     def on_event(self, event: Op) -> None:
         """Update the state of the phases with an event."""
-        if self._has_cycles:
+        if self._takes_turns:
             service = self._service
             (service.record_nemesis_event if event.process == NEMESIS else service.record_client_event)(event)
         if self.driver.reaction is not None:
@@ -267,6 +244,7 @@ class PhaseRunner:
         if self._is_in_baseline:
             self._is_in_baseline = extend_baseline(self.driver.baseline, event)
         if event.type == "ok":  # the nemesis's events are all `info`
+            self.driver.first_success_ns = self.driver.first_success_ns or event.time
             self.driver.last_success_ns = event.time
             self._note_restarted_nodes_as_serving(event)
 
@@ -290,48 +268,76 @@ class PhaseRunner:
         if self.driver.phase != "final":
             self.stop()
 
-    async def _run_all_phases(self) -> None:
-        test, script, problems = self.test, self.test.script, self.problems
-        is_cycled = self._has_cycles and has_cycled_main_phase(test)
+    def _list_phases(self) -> list[_Phase]:
+        """Return the phases of this kind of run. Each does nothing if an earlier one has made it useless."""
+        test, script, resumption = self.test, self.test.script, self.test.resumption
+        faults = self._schedule_faults if script is None else partial(self._replay_faults, script)
+        main = partial(self._run_main_phase_and_heal, faults)
+        closing: list[_Phase] = [self._report_what_was_left]
+        if script is None and resumption is None and self._interactive is None:
+            closing.append(self._report_untried_actions)  # only a generated run must try all
+        closing += [self._report_clients, self._collect_assertions]
+        if not test.has_load:  # a scripted test that sends only its own requests
+            idling = [partial(self._idle_until_recorded_recovery, script)] if script else []
+            return [main, *idling, *closing]
+
+        # Fewer than three servers have no minority to leave out. A replay has recorded which it left out.
+        roles = test.options.roles
+        has_minority = test.options.servers >= 3 and roles.has_majority and roles.has_replicas
+        phases: list[_Phase] = [main]
+        if test.nemesis.core is not None and (script is not None or has_minority):
+            phases.append(partial(self._recover_with_nodes_down, script.rejoined_ns if script else 0))
+        phases.append(self._recover)
+        if isinstance(resumption, Continuation):
+            phases.append(ContinuationPhase(test, resumption, self.driver, self._run_recovery_phase).run)
+        if script is not None:
+            phases.append(partial(self._idle_until_recorded_recovery, script))
+        if script is None or script.final:
+            phases.append(self._run_final_phase)
+        return [*phases, *closing]
+
+    async def _run_main_phase_and_heal(self, run_faults: Callable[[], Awaitable[Generator | None]]) -> None:
+        self.driver.begin_phase("main")
         try:
-            clients = await (self._run_cycles() if is_cycled else self._run_schedule())
-            if self._has_cycles and not is_cycled and clients is not None:
-                await self._heal_all_faults()
-                clients = await self._take_owed_turns(clients)
+            clients = await run_faults()
         finally:
             if self.driver.phase != "heal" and not self._cycle.has_failed_to_recover:
                 await self._heal_all_faults()
-        if not test.has_load:
-            clients = None
-        may_recover = not self._cycle.has_failed_to_recover
-        # Fewer than three servers have no minority to leave out.
-        roles = test.options.roles
-        has_minority = test.options.servers >= 3 and roles.has_majority and roles.has_replicas
-        has_core = test.nemesis.core is not None and (script is not None or has_minority)
-        if clients is not None and may_recover and has_core and not problems.is_fatal():
-            clients = await self._check_recovery_with_nodes_down(clients)
-        if clients is not None and may_recover and not problems.is_fatal():
-            clients = await self._run_recovery_phase(test, clients)
-            if clients is not None and self._has_recovered:
-                clients = await self._watch_harm(clients)
-            if clients is not None and self.after_recovery is not None:
-                await self.after_recovery(clients)
-        if isinstance(test.resumption, Continuation):
-            await ContinuationPhase(test, test.resumption, self.driver, self._run_recovery_phase).run()
-        if script is not None and script.healed_ns and not problems.is_fatal():
+        self._clients = None if self._cycle.has_failed_to_recover else clients
+
+    async def _recover(self) -> None:
+        if self._clients is None or self.problems.is_fatal():
+            return
+        clients = await self._run_recovery_phase(self.test, self._clients)
+        if clients is not None and self._has_recovered:
+            clients = await self._watch_harm(clients)
+        if clients is not None and self.after_recovery is not None:
+            await self.after_recovery(clients)
+
+    async def _idle_until_recorded_recovery(self, script: Script) -> None:
+        if script.healed_ns and not self.problems.is_fatal():
             await self.driver.idle_until(script.recovered_ns)
-        has_final_reads = test.has_load and (script is None or script.final)
-        if has_final_reads and not problems.is_fatal() and not self._is_failed_recovery_waived():
-            recover = self._recover_from_relapse if self._may_watch() else None
-            await final_phase.run_final_phase(
-                test, self.cluster, self.driver, has_recovered=self._has_recovered, recover=recover
-            )
-            if not problems.is_fatal():
-                await replicas.run_comparison(test, self.cluster, self.driver)
+
+    async def _run_final_phase(self) -> None:
+        test = self.test
+        if self.problems.is_fatal() or self._is_failed_recovery_waived():
+            return
+        may_watch = self._has_recovered and self._may_add_operations and not test.nemesis.safety_only
+        recover = self._recover_from_relapse if may_watch else None
+        await final_phase.run_final_phase(
+            test, self.cluster, self.driver, has_recovered=self._has_recovered, recover=recover
+        )
+        if not self.problems.is_fatal():
+            await replicas.run_comparison(test, self.cluster, self.driver)
+
+    async def _report_what_was_left(self) -> None:
         self._restarts.report()
-        if test.nemesis.rotations and not problems.is_fatal():
-            rotations.report_unfinished_rotations(test, self.injector.build_history(), problems)
-        self._report_untried_actions()
+        if self.test.nemesis.rotations and not self.problems.is_fatal():
+            rotations.report_unfinished_rotations(self.test, self.injector.build_history(), self.problems)
+
+    async def _report_clients(self) -> None:
+        """Report a client program that has broken, or a process of clients that has frozen."""
+        test, problems = self.test, self.problems
         if test.options.client and (
             why := await client_program.find_breakage(test.options.client, self.cluster)
         ):
@@ -346,7 +352,9 @@ class PhaseRunner:
                 "blocking call in an `async` method, or a library call that waits while it holds the GIL"
             )
             problems.add("client", why, code="client-frozen")
-        if test.options.assertions:
+
+    async def _collect_assertions(self) -> None:
+        if self.test.options.assertions:
             await self.driver.run_generator(gen.nemesis(Operation(COLLECT_ASSERTIONS)))
 
     def _is_failed_recovery_waived(self) -> bool:
@@ -357,23 +365,15 @@ class PhaseRunner:
         waivers = [one for one in test.promise.unless if not (one.recovers or one.only_loses_writes)]
         return bool(list_windows(self.injector.build_history(), Terms(test.nodes, unless=waivers)))
 
-    def _may_watch(self) -> bool:
-        """Return whether the run may send more operations. A replay and crash images have fixed ones."""
-        test = self.test
-        is_fixed = any(one is not None for one in (test.script, test.resumption, test.cluster_observer))
-        return self._has_recovered and not (is_fixed or test.nemesis.safety_only)
-
     async def _recover_from_relapse(self, clients: Generator) -> int | None:
         await self._run_recovery_phase(self.test, clients, is_relapse=True)
         return self._served_ns if self._has_recovered else None
 
-    def _report_untried_actions(self) -> None:
-        """Note the actions of a system file that never ran. Only a generated run must try all."""
+    async def _report_untried_actions(self) -> None:
+        """Note the actions of a system file that never ran."""
         test = self.test
-        if self._interactive is not None:
-            return
         describe = getattr(test.system, "describe_untried_actions", None)
-        if describe and test.script is None and test.resumption is None and not self.problems.is_fatal():
+        if describe and not self.problems.is_fatal():
             for sentence in describe(self.cluster, test.options):
                 self.problems.add("untested", sentence, code="untried-actions")
 
@@ -387,17 +387,16 @@ class PhaseRunner:
             return gen.any_of(reads, paced)
         return paced
 
-    async def _run_schedule(self) -> Generator | None:
-        """Run a main phase whose faults have fixed times. Return the clients' remaining work."""
-        test, script = self.test, self.test.script
-        self.driver.begin_phase("main")
-        end_ns = gen.nanoseconds(test.time_limit)
-        if script is None:
-            clients = gen.clients(self._build_operations())
-            schedule = FirstSuccessWait(test, self.driver).apply(test.nemesis.generator)
-            left = await self._run_until(end_ns, clients, keep_order(test, schedule))
-            return left and gen.clients(left)
-        left = await self._run_until(end_ns, gen.clients(script.operations), script.faults)
+    async def _schedule_faults(self) -> Generator | None:
+        """Run a generated main phase. Return the clients' remaining work."""
+        return await self._scheduler.run(gen.clients(self._build_operations()))
+
+    async def _replay_faults(self, script: Script) -> Generator | None:
+        """Run a recorded main phase. Return the clients' remaining work."""
+        operations = gen.clients(script.operations)
+        if (faults := gen.to_generator(script.faults)) is not gen.EXHAUSTED:
+            operations = gen.any_of(operations, gen.nemesis(faults))
+        left = await self._run_until(gen.nanoseconds(self.test.time_limit), operations, await_clients=False)
         if left is not None and not self.problems.must_stop():
             # A fault that began in time may have taken effect later, after waiting for a leader.
             with self.driver.interpreter.keep_fault_schedule():
@@ -405,37 +404,12 @@ class PhaseRunner:
                 await self.driver.idle_until(script.healed_ns)
         return left and gen.clients(left)
 
-    async def _run_until(self, end_ns: int, clients: Generator, faults: gen.Source) -> Generator | None:
-        interpreter, faults = self.driver.interpreter, gen.to_generator(faults)
-        with (
-            nullcontext() if has_own_schedule(self.test) else interpreter.keep_fault_schedule(),
-            interpreter.keep_clients_while(self._is_recovery_due),
-        ):
-            return await self.driver.run_generator(
-                clients if faults is gen.EXHAUSTED else gen.any_of(clients, gen.nemesis(faults)),
-                deadline=end_ns,
-                await_clients=self.test.script is None,
-            )
-
-    async def _run_cycles(self) -> Generator | None:
-        """Run a main phase whose faults the cycle times. Return the clients' remaining work."""
-        cycle = self._cycle
-        self.driver.begin_phase("main")
-        cycle.clients = gen.clients(self._build_operations())
-        try:
-            overlaps = await self._turns.take_all_turns()
-        except Ended:
-            return cycle.clients
-        assert cycle.clients is not None
-        faults = postpone(self.test.nemesis.generator, self.driver.now()) if overlaps else None
-        left = await self._run_until(cycle.limit_ns, cycle.clients, faults)
-        return left and gen.clients(left)
-
-    async def _take_owed_turns(self, clients: Generator) -> Generator | None:
-        self._cycle.clients = clients
-        with suppress(Ended):
-            await self._turns.take_owed_turns()
-        return self._cycle.clients
+    async def _run_until(
+        self, end_ns: int, operations: Generator, *, await_clients: bool = True
+    ) -> Generator | None:
+        interpreter = self.driver.interpreter
+        with interpreter.keep_fault_schedule(), interpreter.keep_clients_while(self._is_recovery_due):
+            return await self.driver.run_generator(operations, deadline=end_ns, await_clients=await_clients)
 
     async def _recover_between_faults(self, clients: Generator) -> tuple[Generator | None, bool]:
         await self._heal_all_faults()
@@ -477,26 +451,27 @@ class PhaseRunner:
         self.healing = True
         try:
             # Do not wait for the clients: their responses may depend on the heal.
-            undo = gen.nemesis(keep_order(self.test, self.test.nemesis.final_generator))
+            undo = gen.nemesis(self.test.nemesis.final_generator)
             await self.driver.run_generator(undo, await_clients=False)
         finally:
             self.healing = False
 
-    async def _check_recovery_with_nodes_down(self, clients: Generator) -> Generator | None:
-        """Check that the cluster recovers while some of its nodes are kept down, and then bring those nodes
-        back."""
+    async def _recover_with_nodes_down(self, rejoined_ns: int) -> None:
+        """Check that the cluster recovers while some nodes are kept down, at least until `rejoined_ns`."""
+        if self._clients is None or self.problems.is_fatal():
+            return
         self.driver.begin_phase("core")
         self.reducing = True
         try:
             await self.driver.run_generator(gen.nemesis(self.test.nemesis.core), await_clients=False)
         finally:
             self.reducing = False
-        left = None if self.problems.is_fatal() else await self._run_recovery_phase(self.test, clients)
-        if self.test.script is not None and not self.problems.is_fatal():
-            await self.driver.idle_until(self.test.script.rejoined_ns)
+        if not self.problems.is_fatal():
+            self._clients = await self._run_recovery_phase(self.test, self._clients)
+        if not self.problems.is_fatal():
+            await self.driver.idle_until(rejoined_ns)
         self.left_out = frozenset()
         await self._heal_all_faults()
-        return left
 
     async def _run_recovery_phase(
         self, test: Test, clients: Generator, *, is_relapse: bool = False, may_settle: bool = True

@@ -1,4 +1,4 @@
-"""Chooses the faults that `harness.run.cycle` times, one after the other.
+"""Chooses the turns of a run: the faults that `harness.run.cycle` times, one after the other.
 
 Rules
 -----
@@ -41,9 +41,8 @@ from splitbrain.harness.faults.wording import format_nodes
 from splitbrain.harness.generator import Operation, nanoseconds
 from splitbrain.harness.records.availability import LEADER
 from splitbrain.harness.run import absences, evidence, takeover
-from splitbrain.harness.run.cycle import Ended, FaultCycle, Outcome, Turn
+from splitbrain.harness.run.cycle import FaultCycle, Outcome, Turn
 from splitbrain.harness.run.driver import PhaseDriver
-from splitbrain.harness.run.first_success import compute_longest_wait_ns, is_ready_for_faults
 from splitbrain.harness.run.injection import FaultInjector
 from splitbrain.harness.run.live_service import LiveService
 from splitbrain.harness.systems.addresses import explain_fixed_addresses
@@ -53,7 +52,6 @@ from splitbrain.harness.verdict import NO_TAKEOVER
 from splitbrain.harness.workload_profile import get_profile
 
 _SUCCESSION = "succession"
-_LEAD_IN_SECONDS = 2.0
 _RETRIES = 3
 _RETRIED_FAULTS_MAX = 20
 """If more faults have missed, none is tried again. Each is tried alone, so a long plan would take hours."""
@@ -62,18 +60,6 @@ _AGEING_SECONDS_MAX = 600.0
 _QUIET_SECONDS = (0.2, 1.0)
 _LENGTH_FACTORS = (0.4, 1.2)
 """The range by which the length of a further fault differs from that of the first."""
-
-
-def has_cycled_main_phase(test: Test) -> bool:
-    """Return whether the cycle times all faults. Otherwise a seed draws the times of the first.
-
-    It does so in the simulator, and for overlapping faults from which the system need not recover: one of
-    those alone may do damage after which no overlap can be tested.
-    """
-    nemesis = test.nemesis
-    is_drawn = test.is_simulated or (nemesis.has_overlaps and nemesis.safety_only)
-    timings = {series.timing for series in nemesis.series}
-    return timings == {"until"} or (timings == {"open"} and not is_drawn)
 
 
 def compute_longest_cycle_seconds(test: Test) -> float:
@@ -111,42 +97,29 @@ class TurnTaker:
         self._lacks_takeover: set[str] = set()
         """The faults that have waited in vain. Their later turns do not wait again."""
 
-    async def take_all_turns(self) -> bool:
-        """Fill a main phase, up to `FaultCycle.limit_ns`. Raises `Ended`.
+    async def take_further_turns(self) -> None:
+        """Take turns while they fit into the time limit. The kinds alternate. Raises `Ended`."""
+        for turn in self._iter_further_turns():
+            latest_ns = self._find_latest_ns(turn)
+            await self._cycle.await_recovery(turn, latest_ns)
+            if self._driver.now() >= latest_ns:
+                return
+            await self._perform(turn)
 
-        Return True if the plan's own schedule is to fill the rest of it, because its faults overlap.
-        """
-        test, driver, cycle = self._test, self._driver, self._cycle
-        first = self._series[0]
-        await cycle.wait(
-            nanoseconds(first.fault.trigger.start or min(_LEAD_IN_SECONDS, test.time_limit / 10))
-        )
-        due_ns = driver.now()
-        cycle.limit_ns += (longest_ns := compute_longest_wait_ns(test))
-        await cycle.wait(due_ns + longest_ns, lambda: is_ready_for_faults(test, driver, due_ns))
-        await cycle.wait((self._service.first_success_ns or 0) + min(due_ns, nanoseconds(_LEAD_IN_SECONDS)))
-        cycle.limit_ns += driver.now() - due_ns - longest_ns
-        if first.timing == "until":
-            await self._take_planned_turns()
-            raise Ended  # the time limit is only their bound
-        await self.take_owed_turns()
-        for number, drawn in enumerate(
-            itertools.chain.from_iterable(zip(*self._turns.values(), strict=False))
-        ):
+    async def await_recovery(self) -> None:
+        """Wait until any of the faults may follow the last turn. Raises `Ended`."""
+        for turn in itertools.islice(self._iter_further_turns(), 1):
+            await self._cycle.await_recovery(turn)
+
+    def _iter_further_turns(self) -> Iterator[Turn]:
+        alternating = itertools.chain.from_iterable(zip(*self._turns.values(), strict=False))
+        for number, drawn in enumerate(alternating):
             seconds = drawn.seconds * self._random.uniform(*_LENGTH_FACTORS)
             turn = replace(drawn, seconds=seconds, quiet_seconds=self._random.uniform(*_QUIET_SECONDS))
             # A failure detector must also undo a reaction that it has only begun, so not all are long.
-            long = replace(turn, min_seconds=test.long_fault_seconds)
-            turn = long if number % 3 == 1 and driver.now() < self._find_latest_ns(long) else turn
-            if test.nemesis.has_overlaps:
-                await cycle.await_recovery(turn)
-                cycle.limit_ns = max(cycle.limit_ns, driver.now() + nanoseconds(test.time_limit / 2))
-                return True
-            await cycle.await_recovery(turn, latest_ns := self._find_latest_ns(turn))
-            if driver.now() >= latest_ns:
-                break
-            await self._perform(turn)
-        return False
+            long = replace(turn, min_seconds=self._test.long_fault_seconds)
+            is_long = number % 3 == 1 and self._driver.now() < self._find_latest_ns(long)
+            yield long if is_long else turn
 
     def _find_latest_ns(self, turn: Turn) -> int:
         """Return the last time at which a turn fits into the time limit, with its passive observation."""
@@ -161,7 +134,8 @@ class TurnTaker:
 
     # --- What is owed
 
-    async def _take_planned_turns(self) -> None:
+    async def take_planned_turns(self) -> None:
+        """Take one turn for each fault of a plan with `until`. Raises `Ended`."""
         has_reached_bound = False
         for number, series in enumerate(self._series):
             fault = series.fault

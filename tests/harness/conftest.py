@@ -161,6 +161,8 @@ class Bench:
             timing=nemesis.FaultTiming(self.test.time_limit),
             seed=1,
         )
+        if "generator" in changes:  # the series would give the usual faults
+            package = replace(package, series=())
         self.change(nemesis=replace(package, **changes))  # type: ignore[arg-type]
 
     async def start(self) -> RunLoopResult:

@@ -20,7 +20,7 @@ from splitbrain.harness.generator import Operation
 from splitbrain.harness.options import resolve
 from splitbrain.harness.options.parsing import parse_run_options
 from splitbrain.harness.run.cycle import FaultCycle, Turn
-from splitbrain.harness.run.turns import has_cycled_main_phase
+from splitbrain.harness.run.scheduler import starts_with_turns
 from tests.support.commands import get_only_run, require_programs, run_test
 
 CLUSTER = DefaultCase(
@@ -190,7 +190,7 @@ def test_faults_that_need_no_recovery_overlap_before_their_cycles():
     def is_cycled(nemesis):
         options = parse_run_options(["--world=netns", "--seed=1"])
         record = assembly.new_test_record(resolve.build_spec(options, "set", nemesis))
-        return has_cycled_main_phase(assembly.build_test(record))
+        return starts_with_turns(assembly.build_test(record))
 
     assert is_cycled("broken-disk:rotten") and is_cycled("pause,kill")
     assert not is_cycled("broken-disk:rotten,kill")

@@ -1,0 +1,48 @@
+"""Gives the clients' operations their rate and their bursts."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Protocol, runtime_checkable
+
+from splitbrain.harness import generator as gen
+from splitbrain.harness.generator import Generator
+from splitbrain.harness.generator.timing import stagger_bursts
+from splitbrain.harness.test import Test
+
+_PEAK_NS = 6_000_000_000
+"""How long the peak rate lasts: an election, and the service after it. A longer wait is for a system that is
+late, and full processors would excuse that."""
+
+_CROWD_CLIENTS, _CROWD_RATE = 100, 1000
+"""From so many clients and operations a second on, they start in bursts."""
+
+CLIENTS_STREAM = "clients"
+"""The name of the workload's random stream."""
+
+
+@runtime_checkable
+class SendsBursts(Protocol):
+    """A workload whose operations start several at a time, so that they contend at any rate."""
+
+    def get_burst_size(self, test: Test) -> int: ...
+
+
+def pace_clients(test: Test, source: gen.Source, get_change_ns: Callable[[], int] = lambda: 0) -> Generator:
+    """Return the workload's operations at the test's rate, and at its peak rate after the last change."""
+    speed = (test.peak_rate or 0) / test.rate
+
+    def get_speed(time_ns: int) -> float:
+        return speed if time_ns < get_change_ns() + _PEAK_NS else 1.0
+
+    paced = stagger_bursts(1 / test.rate, get_burst_size(test), source, get_speed if speed > 1 else None)
+    return gen.with_own_random_stream(CLIENTS_STREAM, paced)
+
+
+def get_burst_size(test: Test) -> int:
+    """Return how many of the workload's operations start at a time."""
+    if isinstance(test.workload, SendsBursts):
+        return test.workload.get_burst_size(test)
+    # A busy event loop cannot time single operations at a high rate, and would send a fraction of them.
+    is_crowd = test.concurrency >= _CROWD_CLIENTS and test.rate >= _CROWD_RATE
+    return test.concurrency // 4 if is_crowd else 1
