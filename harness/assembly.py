@@ -30,7 +30,6 @@ from splitbrain.harness.records.system_files import is_system_file
 from splitbrain.harness.store import (
     TestRecord,
 )
-from splitbrain.harness.stubs import build_stub_adapter, require_stub_support
 from splitbrain.harness.systems import declared
 from splitbrain.harness.systems.abilities import AddsRequiredSettings, StaysAvailable, SurvivesSomeFaults
 from splitbrain.harness.systems.addresses import check_plan_for_fixed_addresses
@@ -127,26 +126,20 @@ def _load_plan_if_valid(nemesis: str) -> FaultPlan:
         return FaultPlan()
 
 
-def build_test(record: TestRecord, *, from_record: bool = False) -> Test:
+def build_test(record: TestRecord) -> Test:
     """Build the runnable `Test` that a record describes. Raises `registry.UnknownName` or
-    `nemesis.NemesisError`.
-
-    With `from_record`, the adapter and the world are not loaded. The system's promise and time bounds, and
-    the world's capabilities, are read from the record instead. No module that the record names is imported
-    then, so this is safe for an untrusted record.
-    """
+    `nemesis.NemesisError`."""
     from splitbrain import nemesis
     from splitbrain.harness import registry
     from splitbrain.harness.test import Test
     from splitbrain.nemesis import schedule
 
     options = record.build_system_options(record.nodes, adopted=record.adopted)
-    system, chosen, capabilities = (
-        _build_stub_adapter_and_workload(record) if from_record else _load_adapter_and_workload(record)
-    )
-    if not from_record:
-        options = _add_availability_promise(system, add_survived_faults(system, options), chosen.name)
-    if record.adopted and record.upgrade_to and not from_record:
+    capabilities = registry.create_world(record.world).capabilities
+    system = registry.create_system(record.system)
+    chosen = find_workload(record.workload)
+    options = _add_availability_promise(system, add_survived_faults(system, options), chosen.name)
+    if record.adopted and record.upgrade_to:
         raise NemesisError(
             "--upgrade-to: containers and pods of a project, and nodes that were already running, restart "
             "with their old program and settings; let an adapter or a system file's `command` start the nodes"
@@ -165,7 +158,7 @@ def build_test(record: TestRecord, *, from_record: bool = False) -> Test:
         raise NemesisError(
             "--speed: a node would restart on a crash image with its clock set back; leave it out"
         )
-    for word in plan.images.words if plan.images and not from_record else ():
+    for word in plan.images.words if plan.images else ():
         replicas = {*options.list_replicas(word)}.intersection(options.nodes)
         if word not in IMAGE_VARIANTS and replicas.isdisjoint(list_third_party_nodes(system, options)):
             raise NemesisError(
@@ -182,14 +175,13 @@ def build_test(record: TestRecord, *, from_record: bool = False) -> Test:
             nodes=len(record.nodes),
             timing=timing,
             seed=record.seed,
-            from_record=from_record,
             forbidden=record.forbidden,
         )
     except InvalidFault as error:
-        if record.plan_file is None or from_record or not is_plan_file(record.plan_file):
+        if record.plan_file is None or not is_plan_file(record.plan_file):
             raise
         raise locate_mistake(record.plan_file, error) from None
-    if not from_record and (spared := check_plan_for_fixed_addresses(plan, system, options)):
+    if spared := check_plan_for_fixed_addresses(plan, system, options):
         package = replace(package, skipped={**package.skipped, **spared})
     test = Test(
         name=record.name,
@@ -348,22 +340,6 @@ def list_adapter_capabilities(system: System, options: Options) -> frozenset[str
     )
     able |= list_membership_limits(system)
     return frozenset(able | own | ({"upgrade"} if options.upgrade_to else set()))
-
-
-def _load_adapter_and_workload(record: TestRecord) -> tuple[System, Workload, frozenset[str]]:
-    """Return the record's adapter, workload and world capabilities, looked up in the registry."""
-    from splitbrain.harness import registry
-
-    world = registry.create_world(record.world)
-    return registry.create_system(record.system), find_workload(record.workload), world.capabilities
-
-
-def _build_stub_adapter_and_workload(record: TestRecord) -> tuple[System, Workload, frozenset[str]]:
-    """Return a stand-in adapter, the workload and the capabilities, without importing users' code."""
-    require_stub_support(record)
-    assert record.said is not None
-    chosen = find_workload(record.workload)
-    return build_stub_adapter(record, chosen), chosen, frozenset(record.said.capabilities)
 
 
 def list_workload_names() -> list[str]:

@@ -17,9 +17,7 @@ from splitbrain.harness.store import (
     WORKLOAD,
     AdapterAndWorldPropertiesRecord,
     TestRecord,
-    VerdictSettingsRecord,
 )
-from splitbrain.harness.systems import declared
 from splitbrain.harness.workload_profile import get_profile
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
@@ -52,7 +50,7 @@ def add_metadata_to_record(record: TestRecord, test: Test, world: World) -> Test
         skipped={**record.skipped, **test.nemesis.skipped},
         versions=collect_versions(),
         said=collect_adapter_and_world_properties(test, world),
-        judging=collect_verdict_settings(test),
+        judging=test.judging,
         requests={} if record.client else outline_requests(test.system, profile),
         activity=profile.activity,
         drives_application=profile.drives_application,
@@ -64,32 +62,17 @@ def add_metadata_to_record(record: TestRecord, test: Test, world: World) -> Test
 
 def collect_adapter_and_world_properties(test: Test, world: World) -> AdapterAndWorldPropertiesRecord:
     """Collect the adapter's and the world's properties that affect the verdict, for storing in test.json."""
-    from splitbrain.harness.systems import Replicated
-
-    system, options = test.system, test.options
+    declared = test.declared
     return AdapterAndWorldPropertiesRecord(
         promise=test.promise,
-        recovery_bound=system.get_max_recovery_seconds(options),
-        fault_seconds=system.get_fault_duration_seconds(options),
-        membership=system.membership_bounds(options),
-        replicated=isinstance(system, Replicated),
-        capabilities=sorted(world.capabilities | list_adapter_capabilities(system, options)),
-        works_without_messages=system.works_without_messages,
-        origins=dict(declared.get_bound_origins(system)),
-        recovery_limit=declared.get_recovery_limit_seconds(system),
-    )
-
-
-def collect_verdict_settings(test: Test) -> VerdictSettingsRecord:
-    """Collect the test's settings that affect its verdict, for storing in test.json.
-
-    Examples are whether the run ends with final reads, and which kinds of fault must take effect.
-    """
-    return VerdictSettingsRecord(
-        final=test.script is None or test.script.final,
-        safety_only=test.nemesis.safety_only,
-        asked=[sorted(kinds) for kinds in test.nemesis.asked],
-        evidence=test.requires_evidence,
+        recovery_bound=declared.recovery_seconds,
+        fault_seconds=declared.fault_seconds,
+        membership=declared.membership,
+        replicated=declared.is_replicated,
+        capabilities=sorted(world.capabilities | list_adapter_capabilities(test.system, test.options)),
+        works_without_messages=declared.works_without_messages,
+        origins=dict(declared.origins),
+        recovery_limit=declared.recovery_limit_seconds,
     )
 
 

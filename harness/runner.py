@@ -22,7 +22,7 @@ from splitbrain.harness.reading.harms.findings import add_harms
 from splitbrain.harness.run.checking import check_history_on_shared_machine
 from splitbrain.harness.run.control import append_control, build_load, find_control_seconds, remove_faults
 from splitbrain.harness.run.crowding import CpuLoadMonitor
-from splitbrain.harness.run.harm_watch import build_harm_context
+from splitbrain.harness.run.harm_context import build_harm_context
 from splitbrain.harness.run.loop import Inspect, Observer, run_synchronously
 from splitbrain.harness.run.planned_exits import compare_exits
 from splitbrain.harness.run.problems import Problem

@@ -1,6 +1,6 @@
 """`Test` and the protocols of its parts: workload, client, checker and nemesis.
 
-A test is immutable and holds no state of a run, so it can be run, stored, and used again to check a history.
+A test is immutable and holds no state of a run. Its checkers read it as a `run_view.RunView`.
 """
 
 from __future__ import annotations
@@ -29,7 +29,10 @@ from splitbrain.harness.faults.plan_text import has_turns
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.records.checker import Checker as Checker
+from splitbrain.harness.records.declarations import Declarations
+from splitbrain.harness.records.run import VerdictSettingsRecord
 from splitbrain.harness.systems import Options, Promise, System
+from splitbrain.harness.systems.declared import read_declarations
 from splitbrain.harness.systems.lookups import LeaderLookup, LeaderLookupRecorder
 from splitbrain.harness.systems.support.keys import KeyPrefixClient
 from splitbrain.harness.systems.support.local_reads import track_written_keys
@@ -556,6 +559,34 @@ class Test:
     def nodes(self) -> tuple[str, ...]:
         """The names of all nodes."""
         return self.options.nodes
+
+    @property
+    def declared(self) -> Declarations:
+        """The time bounds and the traits that the adapter declares for this run."""
+        return read_declarations(self.system, self.options)
+
+    @property
+    def judging(self) -> VerdictSettingsRecord:
+        """The settings of the faults and the final phase that affect the verdict."""
+        return VerdictSettingsRecord(
+            final=self.script is None or self.script.final,
+            safety_only=self.nemesis.safety_only,
+            asked=[sorted(kinds) for kinds in self.nemesis.asked],
+            evidence=self.requires_evidence,
+            collects_evidence=self.collects_evidence,
+            judges_convergence=self.judges_convergence,
+            judges_mismatches=self.judges_mismatches,
+        )
+
+    @property
+    def plan_text(self) -> str:
+        """The run's faults, written as for `--nemesis`."""
+        return self.nemesis.name
+
+    @property
+    def fault_kinds(self) -> frozenset[str]:
+        """The kinds of fault that the run can inject."""
+        return self.nemesis.kinds
 
     @property
     def min_main_seconds(self) -> float:

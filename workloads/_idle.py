@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from splitbrain.harness.generator import Operation, Source
+from splitbrain.harness.run_view import RunView
 from splitbrain.harness.systems.described.system import DescribedSystem
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
@@ -31,7 +32,7 @@ class Idle(Workload):
         )
         return _Probe(await test.open_system_client(cluster, node) if has_client else None)
 
-    def checkers(self, test: Test) -> Sequence[Checker]:
+    def checkers(self, test: RunView) -> Sequence[Checker]:
         return ()
 
 

@@ -11,6 +11,7 @@ from splitbrain.checkers.convergence import Deadline, Goals, Key, find_last_chan
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
 from splitbrain.harness.history import History, Op
+from splitbrain.harness.run_view import RunView
 from splitbrain.harness.systems import declared
 from splitbrain.harness.test import Test
 
@@ -18,15 +19,15 @@ _ROUND_SECONDS = 1.0
 _ROUNDS_MIN = 8
 
 
-def is_eventual(test: Test) -> bool:
+def is_eventual(test: RunView) -> bool:
     return test.promise is not None and test.promise.is_eventual
 
 
-def get_convergence_deadline(test: Test) -> Deadline:
+def get_convergence_deadline(test: RunView) -> Deadline:
     """Return how long replicas may lag after the last write: the promise's `staleness`, or the recovery."""
     if test.promise is not None and test.promise.staleness is not None:
         return Deadline(test.promise.staleness, declared.describe_origin("staleness", is_given=True))
-    return Deadline(*declared.find_longest_recovery(test.system, test.options))
+    return Deadline(*test.declared.find_longest_recovery())
 
 
 def compute_final_wait_seconds(test: Test) -> float:

@@ -18,6 +18,7 @@ from splitbrain.checkers.evidence.requirement import Requirement
 from splitbrain.checkers.isolation import Isolation
 from splitbrain.checkers.transactions import Transactions
 from splitbrain.harness.generator import Operation, Source
+from splitbrain.harness.run_view import RunView
 from splitbrain.harness.test import Anomaly, Checker, Client, Test, Workload
 from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster
@@ -71,13 +72,13 @@ class Append(Workload):
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return TransactionClient(await open_atomic_client(test, cluster, node))
 
-    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+    def list_requirements(self, test: RunView) -> Sequence[Requirement]:
         return [
             OldDataIsServed(),
             *require_visible_writes(test, WRITING_TRANSACTION, list_transaction_accesses),
         ]
 
-    def checkers(self, test: Test) -> Sequence[Checker]:
+    def checkers(self, test: RunView) -> Sequence[Checker]:
         return Isolation(
             Transactions(self.model, get_consistency_models(test.promise))
         ), *build_common_checkers(test)

@@ -20,6 +20,7 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.generator import Context, Operation, Source
 from splitbrain.harness.history import Op
+from splitbrain.harness.run_view import RunView
 from splitbrain.harness.systems.clients import Refused
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.workload_profile import WorkloadProfile
@@ -59,7 +60,7 @@ class Bank(Workload):
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return BankClient(await open_atomic_client(test, cluster, node))
 
-    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+    def list_requirements(self, test: RunView) -> Sequence[Requirement]:
         requirements: list[Requirement] = [
             OperationsRecover(["transfer"]),
             Observed("a read showed a transfer", _shows_transfer),
@@ -70,9 +71,10 @@ class Bank(Workload):
             requirements.append(LastReadsAreComplete("showed the acknowledged transfers", is_up_to_date))
         return requirements
 
-    def checkers(self, test: Test) -> Sequence[Checker]:
+    def checkers(self, test: RunView) -> Sequence[Checker]:
         # A run of an earlier release was judged by its total alone, and keeps that verdict.
-        final = [FinalBalances(BEGINNING)] if _are_transfers_durable(test) and test.collects_evidence else []
+        has_final_check = _are_transfers_durable(test) and test.judging.collects_evidence
+        final = [FinalBalances(BEGINNING)] if has_final_check else []
         return Balances(BEGINNING * len(ACCOUNTS)), *final, *build_common_checkers(test)
 
 
@@ -119,5 +121,5 @@ def _shows_transfer(op: Op) -> bool:
     return op.f == "read" and any(balance != BEGINNING for balance in op.value.values())
 
 
-def _are_transfers_durable(test: Test) -> bool:
+def _are_transfers_durable(test: RunView) -> bool:
     return test.promise is None or test.promise.model != CONSTANT_TOTAL

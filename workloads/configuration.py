@@ -26,6 +26,7 @@ from splitbrain.checkers.evidence.requirement import Requirement
 from splitbrain.checkers.expectations import Expectations
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Context, Operation, Source
+from splitbrain.harness.run_view import RunView
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.consul_api.client import check_response
 from splitbrain.harness.systems.consul_api.features import (
@@ -89,10 +90,10 @@ class Configuration(Workload):
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return ConfigurationClient(test, cluster, node)
 
-    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+    def list_requirements(self, test: RunView) -> Sequence[Requirement]:
         return [OperationsRecover(["reload"], on_every_node=False)]
 
-    def checkers(self, test: Test) -> Sequence[Checker]:
+    def checkers(self, test: RunView) -> Sequence[Checker]:
         return Expectations(("reload", "reject")), *build_common_checkers(test)
 
 

@@ -12,6 +12,7 @@ from splitbrain.checkers.performance import Performance
 from splitbrain.checkers.stats import Stats
 from splitbrain.harness.faults.kinds import get_fault_kind
 from splitbrain.harness.generator import Context, Operation, Source, nanoseconds
+from splitbrain.harness.run_view import RunView
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster, SetupError
@@ -70,10 +71,10 @@ class CoordinatesWorkload(Workload):
             await test.open_system_client(cluster, node, "estimate_round_trip_seconds"), origin, away
         )
 
-    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+    def list_requirements(self, test: RunView) -> Sequence[Requirement]:
         return [OperationsRecover(["coordinates"], on_every_node=False)]
 
-    def checkers(self, test: Test) -> Sequence[Checker]:
+    def checkers(self, test: RunView) -> Sequence[Checker]:
         extra = _get_seconds_after_delay(test)
         accuracy = Coordinates(
             MEDIAN, settle=SETTLED, settle_after_delay=extra, watch=_WATCHED if extra else None
@@ -81,8 +82,8 @@ class CoordinatesWorkload(Workload):
         return accuracy, Stats(), Performance()
 
 
-def _get_seconds_after_delay(test: Test) -> float:
-    may_delay = any(get_fault_kind(kind).degrades_links for kind in test.nemesis.kinds)
+def _get_seconds_after_delay(test: RunView) -> float:
+    may_delay = any(get_fault_kind(kind).degrades_links for kind in test.fault_kinds)
     return _SETTLED_AFTER_DELAY if may_delay else 0.0
 
 

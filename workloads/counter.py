@@ -18,6 +18,7 @@ from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.history import History, Op
+from splitbrain.harness.run_view import RunView
 from splitbrain.harness.systems.clients import Counting
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.workload_profile import WorkloadProfile
@@ -74,7 +75,7 @@ class Counter(Workload):
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return CounterClient(await test.open_system_client(cluster, node, "add", "read_counter_value"))
 
-    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+    def list_requirements(self, test: RunView) -> Sequence[Requirement]:
         requirements: list[Requirement] = [
             OperationsRecover(["add"]),
             Observed("a read showed an addition", lambda op: op.f == "read" and bool(op.value)),
@@ -85,12 +86,12 @@ class Counter(Workload):
             )
         return requirements
 
-    def checkers(self, test: Test) -> Sequence[Checker]:
+    def checkers(self, test: RunView) -> Sequence[Checker]:
         model, staleness = (test.promise.model, test.promise.staleness) if test.promise else (None, None)
         bounds: Checker = Bounds(converges=staleness)
-        if is_eventual(test) and test.judges_convergence:
+        if is_eventual(test) and test.judging.judges_convergence:
             bounds = EventualCounter(get_convergence_deadline(test))
-        elif model == "consistent-prefix" and test.judges_convergence:
+        elif model == "consistent-prefix" and test.judging.judges_convergence:
             bounds = LaggingCounter(None if staleness is None else get_convergence_deadline(test))
         elif model == "consistent-prefix":
             bounds = StaleCounter(staleness)
@@ -120,7 +121,7 @@ class CounterClient:
         raise ValueError(f"no such operation on a counter: {operation.f}")
 
 
-def _may_lag_without_bound(test: Test) -> bool:
+def _may_lag_without_bound(test: RunView) -> bool:
     promise = test.promise
     return promise is not None and promise.model == "consistent-prefix" and promise.staleness is None
 

@@ -13,6 +13,7 @@ from splitbrain.checkers.evidence.requirement import Requirement
 from splitbrain.checkers.evidence.visibility import WritesAreSeen
 from splitbrain.harness.generator import Source
 from splitbrain.harness.history import Op
+from splitbrain.harness.run_view import RunView
 from splitbrain.harness.test import Test
 from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.workloads.register import Register, RegisterGenerator, create_initial_keys
@@ -29,7 +30,7 @@ class CrossDatacenterWorkload(Register):
         activity="write and read keys of their own datacenter and of the others",
     )
 
-    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+    def list_requirements(self, test: RunView) -> Sequence[Requirement]:
         writes = [f"write in dc{number}" for number in range(1, test.options.datacenters + 1)]
         return OperationsRecover(writes, _classify_by_datacenter), WritesAreSeen()
 

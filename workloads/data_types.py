@@ -15,6 +15,7 @@ from splitbrain.checkers.evidence.requirement import Observed, Requirement
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.history import Op
+from splitbrain.harness.run_view import RunView
 from splitbrain.harness.systems.clients import Collections
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.workload_profile import WorkloadProfile
@@ -38,14 +39,14 @@ class CollectionWorkload(Workload):
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return CollectionClient(await test.open_system_client(cluster, node, "apply_to_collection"))
 
-    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+    def list_requirements(self, test: RunView) -> Sequence[Requirement]:
         writes = [self.write] if self.write else []
         return OperationsRecover(writes), Observed("an operation found an element", self._has_found_element)
 
     def _has_found_element(self, op: Op) -> bool:
         return op.f not in (self.write, "tail", "remove") and op.value is not None and op.value is not False
 
-    def checkers(self, test: Test) -> Sequence[Checker]:
+    def checkers(self, test: RunView) -> Sequence[Checker]:
         return Linearizable(self.model), *build_common_checkers(test)
 
 

@@ -13,6 +13,7 @@ from splitbrain.checkers.evidence.operations import OperationsRecover
 from splitbrain.checkers.evidence.requirement import Requirement
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.history import OK, History
+from splitbrain.harness.run_view import RunView
 from splitbrain.harness.systems.clients import Echoing
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.verdict import Evidence, Verdict
@@ -38,10 +39,10 @@ class Echo(Workload):
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return EchoClient(await test.open_system_client(cluster, node, "echo"))
 
-    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+    def list_requirements(self, test: RunView) -> Sequence[Requirement]:
         return [OperationsRecover(["echo"])]
 
-    def checkers(self, test: Test) -> Sequence[Checker]:
+    def checkers(self, test: RunView) -> Sequence[Checker]:
         return EchoChecker(), *build_common_checkers(test)
 
 

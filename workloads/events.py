@@ -18,6 +18,7 @@ from splitbrain.checkers.membership.rumours import UserEvents
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.history import Op
+from splitbrain.harness.run_view import RunView
 from splitbrain.harness.systems.consul_api.client import PAYLOAD_SEPARATOR, ServesConsulApi
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.workload_profile import WorkloadProfile
@@ -75,10 +76,10 @@ class Events(Workload):
             await test.open_system_client(cluster, node, "fire_event", "list_received_events")
         )
 
-    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+    def list_requirements(self, test: RunView) -> Sequence[Requirement]:
         return [WritesAreSeen(_list_accesses, after_heal=False)]
 
-    def checkers(self, test: Test) -> Sequence[Checker]:
+    def checkers(self, test: RunView) -> Sequence[Checker]:
         return UserEvents(
             *_get_dissemination_bound(test), test.nodes, _get_recovery_bound_seconds(test)
         ), *build_common_checkers(test)
@@ -111,16 +112,18 @@ def _draw_event(number: int, random: Random) -> str:
     return f"{random.choice(('a', 'a', 'ab'))}{PAYLOAD_SEPARATOR}{number}{padding}"
 
 
-def _get_recovery_bound_seconds(test: Test) -> float:
-    return test.system.get_max_recovery_seconds(test.options)
+def _get_recovery_bound_seconds(test: RunView) -> float:
+    return test.declared.recovery_seconds
 
 
-def _get_dissemination_bound(test: Test) -> tuple[float, str]:
-    bounds = test.system.membership_bounds(test.options)
+def _get_dissemination_bound(test: RunView) -> tuple[float, str]:
+    bounds = test.declared.membership
     if bounds is None and test.options.client:  # a system file has no other bound
         return _get_recovery_bound_seconds(test), "the bound of the recovery"
     if bounds is None or not bounds.spread:
-        raise SetupError(f"{test.system.name} does not say how fast events spread (MembershipBounds.spread)")
+        raise SetupError(
+            f"{test.declared.system_name} does not say how fast events spread (MembershipBounds.spread)"
+        )
     return bounds.spread, "two exchanges of states, for an event that all its copies missed"
 
 

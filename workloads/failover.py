@@ -16,8 +16,10 @@ from splitbrain.checkers.membership.failover import Datacenter, Failover
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Context, Generator, Operation, Source, nanoseconds
 from splitbrain.harness.history import Op
-from splitbrain.harness.systems import Options, System
-from splitbrain.harness.test import Checker, Client, Test, Workload
+from splitbrain.harness.records.declarations import Declarations
+from splitbrain.harness.run_view import RunView, WorkloadWithLongFaults
+from splitbrain.harness.systems import Options
+from splitbrain.harness.test import Checker, Client, Test
 from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.workloads._checkers import build_common_checkers
@@ -37,7 +39,7 @@ BACK_SECONDS = 1.0
 """How long after the last heal the instance is registered again."""
 
 
-class FailoverWorkload(Workload):
+class FailoverWorkload(WorkloadWithLongFaults):
     """A workload that removes a service from one datacenter, and later restores it.
 
     It checks that queries for the service fail over to another datacenter, and then come back.
@@ -71,8 +73,8 @@ class FailoverWorkload(Workload):
             changes.append(gen.on_threads(partial(eq, owners[lost]), gen.delay(RENEWAL_NS / 1e9, renewals)))
         return gen.any_of(*changes, gen.repeat(Operation("nearest", None, SERVICE)))
 
-    def long_fault_seconds(self, system: System, options: Options) -> float:
-        bounds = system.membership_bounds(options)
+    def compute_long_fault_seconds(self, declared: Declarations, options: Options) -> float:
+        bounds = declared.membership
         return 0.0 if bounds is None else bounds.discover + JUDGED_SECONDS
 
     def make_probe_operation(self) -> Operation:
@@ -86,13 +88,13 @@ class FailoverWorkload(Workload):
             await test.open_system_client(cluster, node, "register", "deregister", "find_nearest_instances")
         )
 
-    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+    def list_requirements(self, test: RunView) -> Sequence[Requirement]:
         def has_failed_over(op: Op) -> bool:
             return op.f == "nearest" and op.value[0] not in ("", test.options.get_datacenter_of(str(op.node)))
 
         return [Observed("a query found the service in another datacenter", has_failed_over)]
 
-    def checkers(self, test: Test) -> Sequence[Checker]:
+    def checkers(self, test: RunView) -> Sequence[Checker]:
         datacenters = {
             test.options.get_datacenter_of(one.nodes[0]): Datacenter(one.nodes, one.servers)
             for one in test.options.split_by_datacenter()
@@ -100,7 +102,7 @@ class FailoverWorkload(Workload):
         return (
             Failover(
                 get_discovery_bound_seconds(test),
-                get_discovery_bound_seconds(test) + test.system.get_max_recovery_seconds(test.options),
+                get_discovery_bound_seconds(test) + test.declared.recovery_seconds,
                 datacenters,
             ),
             *build_common_checkers(test),

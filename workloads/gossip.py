@@ -17,8 +17,10 @@ from splitbrain.checkers.membership.live import LiveViews
 from splitbrain.checkers.membership.pools import MEMBERS, WAN_MEMBERS, GossipPool
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
+from splitbrain.harness.records.declarations import Declarations
+from splitbrain.harness.run_view import RunView, WorkloadWithLongFaults
 from splitbrain.harness.systems import MembershipBounds, Options, System
-from splitbrain.harness.test import Checker, Client, Test, Workload
+from splitbrain.harness.test import Checker, Client, Test
 from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.workloads._checkers import build_common_checkers
@@ -26,7 +28,7 @@ from splitbrain.workloads._checkers import build_common_checkers
 _ViewReader = Callable[[Cluster, Options, str], Awaitable[dict[str, str]]]
 
 
-class Gossip(Workload):
+class Gossip(WorkloadWithLongFaults):
     """A workload that samples each node's member list, and checks that failures are detected and the lists
     converge in time."""
 
@@ -49,9 +51,9 @@ class Gossip(Workload):
         threads = {one for one in range(test.concurrency) if test.get_node_of_thread(one) in servers}
         return gen.any_of(lan, gen.on_threads(threads.__contains__, gen.repeat(Operation(WAN_MEMBERS))))
 
-    def long_fault_seconds(self, system: System, options: Options) -> float:
+    def compute_long_fault_seconds(self, declared: Declarations, options: Options) -> float:
         # The detection bound, plus a second to observe the result.
-        bounds = system.membership_bounds(options)
+        bounds = declared.membership
         return 0.0 if bounds is None else max(bounds.detect, (bounds.wan or bounds).detect) + 1.0
 
     def make_probe_operation(self) -> Operation:
@@ -74,12 +76,12 @@ class Gossip(Workload):
             _require_wan_reader(test.system)
         return GossipClient(test, cluster, node)
 
-    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+    def list_requirements(self, test: RunView) -> Sequence[Requirement]:
         return [
             FailureOutlastsBound(_require_membership_bounds(test).detect, test.nodes, pools=_list_pools(test))
         ]
 
-    def checkers(self, test: Test) -> Sequence[Checker]:
+    def checkers(self, test: RunView) -> Sequence[Checker]:
         bounds = _require_membership_bounds(test)
         return (
             GossipChecker(
@@ -106,7 +108,7 @@ class GossipClient:
         """Do nothing: each request has its own connection."""
 
 
-def _list_pools(test: Test) -> list[GossipPool]:
+def _list_pools(test: RunView) -> list[GossipPool]:
     """Return the cluster's only pool, or each datacenter's LAN pool and the WAN pool."""
     lan, options = _require_membership_bounds(test), test.options
     if lan.wan is None:
@@ -134,8 +136,8 @@ def _require_wan_reader(system: System) -> _ViewReader:
     return read
 
 
-def _require_membership_bounds(test: Test) -> MembershipBounds:
-    bounds = test.system.membership_bounds(test.options)
+def _require_membership_bounds(test: RunView) -> MembershipBounds:
+    bounds = test.declared.membership
     if bounds is None:
-        raise SetupError(f"{test.system.name} has no gossip membership")
+        raise SetupError(f"{test.declared.system_name} has no gossip membership")
     return bounds

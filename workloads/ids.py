@@ -13,6 +13,7 @@ from splitbrain.checkers.evidence.requirement import Requirement
 from splitbrain.checkers.unique_ids import UniqueIds
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
+from splitbrain.harness.run_view import RunView
 from splitbrain.harness.systems import clients
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.workload_profile import WorkloadProfile
@@ -48,10 +49,10 @@ class UniqueIdsWorkload(Workload):
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return IdClient(await test.open_system_client(cluster, node, "generate_unique_id"))
 
-    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+    def list_requirements(self, test: RunView) -> Sequence[Requirement]:
         return [OperationsRecover(["generate"])]
 
-    def checkers(self, test: Test) -> Sequence[Checker]:
+    def checkers(self, test: RunView) -> Sequence[Checker]:
         return UniqueIds(), *build_common_checkers(test)
 
 

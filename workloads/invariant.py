@@ -39,6 +39,7 @@ from splitbrain.harness.generator import PENDING, Context, Generator, Operation,
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.reading.judge.windows import list_windows
 from splitbrain.harness.records.failure_kinds import KINDS_BY_SOURCE, join_key
+from splitbrain.harness.run_view import RunView
 from splitbrain.harness.systems.described.invariant import Invariant
 from splitbrain.harness.systems.described.invariant_client import (
     FINAL_IDS,
@@ -174,7 +175,7 @@ class InvariantWorkload(Workload):
         return invariant.within_seconds + (0.0 if invariant.is_within_given else OVERTIME_SECONDS)
 
     def is_earlier_work_done(self, test: Test, history: History, due_ns: int) -> bool:
-        windows = list_windows(history, build_terms(test.promise, test.system, test.options))
+        windows = list_windows(history, build_terms(test.promise, test))
         return is_earlier_work_done(history, due_ns, windows)
 
     def build_wait_for_skew(self, test: Test, history: History, seconds: float) -> Source:
@@ -226,10 +227,10 @@ class InvariantWorkload(Workload):
         watcher = cluster if isinstance(cluster, OperationFollowingCluster) else None
         return _Client(_get_invariant(test), system.open_invariant_client(cluster, node), watcher)
 
-    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+    def list_requirements(self, test: RunView) -> Sequence[Requirement]:
         return OperationsRecover(classify=_get_operation_name), EffectsAreSeen()
 
-    def checkers(self, test: Test) -> Sequence[Checker]:
+    def checkers(self, test: RunView) -> Sequence[Checker]:
         return FinalChecks(), *build_common_checkers(test)
 
 

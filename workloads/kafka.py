@@ -22,6 +22,7 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.history import Op
+from splitbrain.harness.run_view import RunView
 from splitbrain.harness.systems.clients import NOT_SENT, GroupStreaming, Refused, Streaming
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.workload_profile import WorkloadProfile
@@ -64,14 +65,14 @@ class Kafka(Workload):
             )
         )
 
-    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+    def list_requirements(self, test: RunView) -> Sequence[Requirement]:
         return (
             OperationsRecover(["send"]),
             WritesAreSeen(_list_accesses, after_heal=False),
             _AwaitFirstCommit(),
         )
 
-    def checkers(self, test: Test) -> Sequence[Checker]:
+    def checkers(self, test: RunView) -> Sequence[Checker]:
         return Offsets(), *build_common_checkers(test)
 
 

@@ -26,6 +26,7 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness.errors import Disconnected, ErrorCode, Indeterminate, Refused, get_code_and_status
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.history import Op
+from splitbrain.harness.run_view import RunView
 from splitbrain.harness.systems.clients import TransactionalStreaming
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.workload_profile import WorkloadProfile
@@ -82,7 +83,7 @@ class KafkaGroups(Workload):
         # The harness's own timeout would not record what a transaction has polled.
         return GroupClient(client, 0.9 * test.operation_timeout)
 
-    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+    def list_requirements(self, test: RunView) -> Sequence[Requirement]:
         return *self._list_write_requirements(), GroupCatchesUp(KEYS, test.concurrency, _REBALANCE_SECONDS)
 
     def _list_write_requirements(self) -> Sequence[Requirement]:
@@ -92,7 +93,7 @@ class KafkaGroups(Workload):
             OperationsRecover(["commit"], _classify_destination, _REBALANCE_SECONDS, on_every_node=False),
         )
 
-    def checkers(self, test: Test) -> Sequence[Checker]:
+    def checkers(self, test: RunView) -> Sequence[Checker]:
         return KafkaChecker(self._delivery), *build_common_checkers(test, _RETRY_SECONDS)
 
 

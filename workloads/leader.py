@@ -20,6 +20,7 @@ from splitbrain.checkers.locks import Locks
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.history import History, Op
+from splitbrain.harness.run_view import RunView
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.verdict import Verdict
 from splitbrain.harness.workload_profile import WorkloadProfile
@@ -63,12 +64,12 @@ class Leader(Workload):
             await test.open_system_client(cluster, node, "claim_leadership", "resign", "read_leader_term")
         )
 
-    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+    def list_requirements(self, test: RunView) -> Sequence[Requirement]:
         return OperationsRecover(["acquire"], grace_seconds=FREE_SECONDS, on_every_node=False), WritesAreSeen(
             _list_accesses
         )
 
-    def checkers(self, test: Test) -> Sequence[Checker]:
+    def checkers(self, test: RunView) -> Sequence[Checker]:
         locks = Locks(fencing=True, lease_seconds=LEASE_SECONDS, free_seconds=FREE_SECONDS)
         return locks if test.requires_fresh_reads else _LockCheckerAllowingStaleReads(
             locks

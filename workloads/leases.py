@@ -24,9 +24,11 @@ from splitbrain.checkers.leases import Leases as LeasesChecker
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
 from splitbrain.harness.history import Op
-from splitbrain.harness.systems import Options, System, clients
+from splitbrain.harness.records.declarations import Declarations
+from splitbrain.harness.run_view import RunView, WorkloadWithLongFaults
+from splitbrain.harness.systems import Options, clients
 from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
-from splitbrain.harness.test import Checker, Client, Test, Workload
+from splitbrain.harness.test import Checker, Client, Test
 from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.workloads._checkers import build_common_checkers
@@ -51,7 +53,7 @@ AGENT_ROOT = f"{ROOT}agent-"
 AGENT_TTL_SECONDS = 86400
 
 
-class Leases(Workload):
+class Leases(WorkloadWithLongFaults):
     """A workload that attaches keys to leases. It checks that the keys exist while their lease is renewed,
     and are deleted together when it ends."""
 
@@ -67,7 +69,7 @@ class Leases(Workload):
         agents = frozenset(range(len(test.nodes)) if _has_agent_leases(test) else ())
         return LeaseGenerator(len(test.nodes), grant_at=gen.nanoseconds(test.time_limit), agents=agents)
 
-    def long_fault_seconds(self, system: System, options: Options) -> float:
+    def compute_long_fault_seconds(self, declared: Declarations, options: Options) -> float:
         return max(TTL_SECONDS) + 2.0  # an election, and then a whole TTL
 
     def final_generator(self, test: Test) -> Source:
@@ -81,13 +83,11 @@ class Leases(Workload):
         methods = "grant_lease", "put_leased", "renew_lease", "revoke_lease", "scan"
         return LeasesClient(await test.open_system_client(cluster, node, *methods))
 
-    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+    def list_requirements(self, test: RunView) -> Sequence[Requirement]:
         return OperationsRecover(["grant"]), WritesAreSeen(_list_accesses, after_heal=False)
 
-    def checkers(self, test: Test) -> Sequence[Checker]:
-        return LeasesChecker(
-            grace=test.system.get_max_recovery_seconds(test.options)
-        ), *build_common_checkers(test)
+    def checkers(self, test: RunView) -> Sequence[Checker]:
+        return LeasesChecker(grace=test.declared.recovery_seconds), *build_common_checkers(test)
 
 
 class LeasesClient:

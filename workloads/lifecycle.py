@@ -27,6 +27,7 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.generator import Context, Generator, Operation, Source
 from splitbrain.harness.history import Op
+from splitbrain.harness.run_view import RunView
 from splitbrain.harness.systems.lifecycle import (
     CONFIG,
     EFFECTS,
@@ -84,19 +85,19 @@ class Lifecycle(Workload):
         client = await test.open_system_client(cluster, node, "change_object", "read_object")
         return LifecycleClient(client, kind)
 
-    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+    def list_requirements(self, test: RunView) -> Sequence[Requirement]:
         return (
             OperationsRecover(["put"], lambda op: op.f if op.f in ("put", "read") else None),
             WritesAreSeen(_list_accesses, after_heal=False),
             _ChangesAreRead(_build_checker(test)),
         )
 
-    def checkers(self, test: Test) -> Sequence[Checker]:
+    def checkers(self, test: RunView) -> Sequence[Checker]:
         common = [one for one in build_common_checkers(test) if not isinstance(one, Stats)]
         return _build_checker(test), *common
 
 
-def _build_checker(test: Test) -> ObjectLifecycle:
+def _build_checker(test: RunView) -> ObjectLifecycle:
     if test.promise is None or test.promise.forbids_stale_reads:
         return ObjectLifecycle()
     return ObjectLifecycle(test.promise.staleness or CONVERGENCE_SECONDS)

@@ -22,8 +22,8 @@ from splitbrain.checkers.locks import Locks
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
 from splitbrain.harness.history import Op
+from splitbrain.harness.run_view import RunView
 from splitbrain.harness.systems.clients import Disconnected, Refused
-from splitbrain.harness.systems.declared import find_longest_recovery
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster
@@ -95,14 +95,14 @@ class Lock(Workload):
             await test.open_system_client(cluster, node, "acquire", "write_under_lock", "release", "read")
         )
 
-    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+    def list_requirements(self, test: RunView) -> Sequence[Requirement]:
         requirements = [
             OperationsRecover(["acquire"], grace_seconds=_get_wait_seconds(test), on_every_node=False),
             _NewLockIsUsable(),
         ]
         return [*requirements, _LocksAreFreed()] if _get_lease(test) is None else requirements
 
-    def checkers(self, test: Test) -> Sequence[Checker]:
+    def checkers(self, test: RunView) -> Sequence[Checker]:
         return _build_checker(test, fencing=True), *build_common_checkers(test)
 
 
@@ -125,7 +125,7 @@ class Mutex(Lock):
         # release.
         return NEVER_LATE_SECONDS if operation.f in ("acquire", "use") else 0.0
 
-    def checkers(self, test: Test) -> Sequence[Checker]:
+    def checkers(self, test: RunView) -> Sequence[Checker]:
         # A system that allows two holders must still free the lock of a silent client.
         allows_overlap = test.promise is not None and not test.promise.given
         return _build_checker(test, requires_expiry=allows_overlap), *build_common_checkers(test)
@@ -196,23 +196,23 @@ class _LocksAreFreed(Requirement):
         return locks
 
 
-def _get_lease(test: Test) -> float | Literal["none"] | None:
+def _get_lease(test: RunView) -> float | Literal["none"] | None:
     return test.promise.lease if test.promise else None
 
 
-def _get_free_seconds(test: Test) -> float:
+def _get_free_seconds(test: RunView) -> float:
     """Return how soon an abandoned lock must be free. A holder that stalls may keep a short lease alive."""
     lease = _get_lease(test)
     if lease is None:
-        return max(_WATCH_SECONDS, find_longest_recovery(test.system, test.options)[0])
+        return max(_WATCH_SECONDS, test.declared.find_longest_recovery()[0])
     return math.inf if lease == "none" else max(_WATCH_SECONDS, lease + _EXPIRY_SECONDS)
 
 
-def _get_wait_seconds(test: Test) -> float:
+def _get_wait_seconds(test: RunView) -> float:
     return _get_free_seconds(test) if isinstance(_get_lease(test), int | float) else _WATCH_SECONDS
 
 
-def _build_checker(test: Test, *, fencing: bool = False, requires_expiry: bool = False) -> Locks:
+def _build_checker(test: RunView, *, fencing: bool = False, requires_expiry: bool = False) -> Locks:
     if isinstance(lease := _get_lease(test), int | float):
         advice = f"The promise's `lease` is {lease:g} s."
     else:

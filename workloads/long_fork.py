@@ -21,6 +21,7 @@ from splitbrain.checkers.evidence.requirement import Requirement
 from splitbrain.checkers.long_fork import LongFork as Forks
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
 from splitbrain.harness.history import Op
+from splitbrain.harness.run_view import RunView
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster
@@ -61,10 +62,10 @@ class LongFork(Workload):
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return TransactionClient(await open_atomic_client(test, cluster, node))
 
-    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+    def list_requirements(self, test: RunView) -> Sequence[Requirement]:
         return require_visible_writes(test, WRITING_TRANSACTION, list_transaction_accesses)
 
-    def checkers(self, test: Test) -> Sequence[Checker]:
+    def checkers(self, test: RunView) -> Sequence[Checker]:
         return Forks(), *build_common_checkers(test)
 
 

@@ -23,6 +23,7 @@ from splitbrain.checkers.permissions import Permissions as PermissionsChecker
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
 from splitbrain.harness.history import Op
+from splitbrain.harness.run_view import RunView
 from splitbrain.harness.systems import clients
 from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
 from splitbrain.harness.test import Checker, Client, Test, Workload
@@ -76,14 +77,14 @@ class Permissions(Workload):
         )
         return PermissionsClient(client)
 
-    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+    def list_requirements(self, test: RunView) -> Sequence[Requirement]:
         return (
             OperationsRecover(["change"], lambda op: "change" if op.f in ("create", *CHANGES) else op.f),
             Observed("an access was allowed", lambda op: op.f == "access" and bool(op.value)),
             Observed("an access was denied", lambda op: op.f == "access" and not op.value),
         )
 
-    def checkers(self, test: Test) -> Sequence[Checker]:
+    def checkers(self, test: RunView) -> Sequence[Checker]:
         return PermissionsChecker(), *build_common_checkers(test)
 
 

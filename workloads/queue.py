@@ -22,6 +22,7 @@ from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
 from splitbrain.harness.history import Op
+from splitbrain.harness.run_view import RunView
 from splitbrain.harness.systems.clients import Queueing
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.workload_profile import WorkloadProfile
@@ -70,14 +71,14 @@ class Queue(Workload):
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return QueueClient(await test.open_system_client(cluster, node, "enqueue", "dequeue"))
 
-    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+    def list_requirements(self, test: RunView) -> Sequence[Requirement]:
         return (
             OperationsRecover(["enqueue"]),
             WritesAreSeen(_list_accesses, after_heal=False),
             LastReadsAreComplete("found the queue empty", lambda _, op: op.value is None, "dequeue", QUEUE),
         )
 
-    def checkers(self, test: Test) -> Sequence[Checker]:
+    def checkers(self, test: RunView) -> Sequence[Checker]:
         model = (test.promise and test.promise.model) or "at-least-once"
         checker = Linearizable("queue") if model == "linearizable" else build_delivery_checker(model)
         return checker, *build_common_checkers(test)

@@ -41,6 +41,7 @@ from splitbrain.harness.generator import (
 )
 from splitbrain.harness.history import UNSUPPORTED, History, Op
 from splitbrain.harness.reading.judge.windows import list_windows
+from splitbrain.harness.run_view import RunView
 from splitbrain.harness.systems.clients import KV, NOT_SENT, Deleting, Refused
 from splitbrain.harness.terms import build_terms
 from splitbrain.harness.test import SINGLE_KEYS, Anomaly, Checker, Client, OnlineChecker, Test, Workload
@@ -142,7 +143,7 @@ class Register(Workload):
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return RegisterClient(await test.open_system_client(cluster, node, "read", "write"))
 
-    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+    def list_requirements(self, test: RunView) -> Sequence[Requirement]:
         if is_eventual(test):  # the final reads show whether the later writes reach every node
             return OldDataIsServed(KEPT_KEY), OperationsRecover(["write"]), WritesAreSeen(after_heal=False)
         kept = LastReadsAreComplete(
@@ -152,7 +153,7 @@ class Register(Workload):
         common = [OldDataIsServed(KEPT_KEY), *require_visible_writes(test, "write")]
         return [*common, kept] if _can_lag_hide_loss(test) else common
 
-    def checkers(self, test: Test) -> Sequence[Checker]:
+    def checkers(self, test: RunView) -> Sequence[Checker]:
         promise, options = test.promise, test.options
         if is_eventual(test):
             return EventualRegister(get_convergence_deadline(test)), *build_common_checkers(test)
@@ -163,7 +164,9 @@ class Register(Workload):
             if options.reads == "consistent":  # the run does not look for stale reads, so it misses none
                 servers = ()
             stale = StaleReads(promise.staleness, servers, test.nodes)
-        strict = Linearizable(failed_cas="stated" if test.judges_mismatches else "dropped", is_generated=True)
+        strict = Linearizable(
+            failed_cas="stated" if test.judging.judges_mismatches else "dropped", is_generated=True
+        )
         return stale or strict, *build_common_checkers(test)
 
     def create_online_checkers(self, test: Test) -> Sequence[OnlineChecker]:
@@ -174,7 +177,7 @@ class Register(Workload):
         return (OnlineRegisterChecker(),) if is_strict else ()
 
 
-def _can_lag_hide_loss(test: Test) -> bool:
+def _can_lag_hide_loss(test: RunView) -> bool:
     promise = test.promise
     return (
         promise is not None
@@ -187,11 +190,11 @@ def _can_lag_hide_loss(test: Test) -> bool:
     )
 
 
-def _shows_first_write(test: Test, history: History, read: Op) -> bool:
+def _shows_first_write(test: RunView, history: History, read: Op) -> bool:
     """Return whether the read has the first write's value, or that write need not have lasted."""
     if read.value is not None:
         return True
-    windows = list_windows(history, build_terms(test.promise, test.system, test.options))
+    windows = list_windows(history, build_terms(test.promise, test))
     return all(
         any(one.exemption and one.exemption.permits_loss and one.may_take(invoke, done) for one in windows)
         for invoke, done in history.pairs()

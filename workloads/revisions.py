@@ -29,6 +29,7 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
 from splitbrain.harness.history import Op
+from splitbrain.harness.run_view import RunView
 from splitbrain.harness.systems.clients import NOT_SENT, RangeOperations, Refused, Revisioned
 from splitbrain.harness.test import SINGLE_KEYS, Checker, Client, Test, Workload
 from splitbrain.harness.workload_profile import WorkloadProfile
@@ -130,10 +131,10 @@ class Revisions(Workload):
         )
         return RevisionsClient(await test.open_system_client(cluster, node, *methods))
 
-    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+    def list_requirements(self, test: RunView) -> Sequence[Requirement]:
         return OperationsRecover(["write"], _classify_operation), WritesAreSeen(_list_accesses)
 
-    def checkers(self, test: Test) -> Sequence[Checker]:
+    def checkers(self, test: RunView) -> Sequence[Checker]:
         model = (test.promise and test.promise.model) or "linearizable"
         is_fresh = model.startswith("linearizable") and not may_read_from_stale_replica(test)
         return RevisionsChecker(is_fresh, dense=model.endswith(",dense")), *build_common_checkers(test)

@@ -22,6 +22,7 @@ from splitbrain.checkers.security import Security as SecurityChecker
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
 from splitbrain.harness.history import Op
+from splitbrain.harness.run_view import RunView
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.consul_api import probes as consul_probes
 from splitbrain.harness.systems.consul_api.features import format_gossip_key
@@ -75,10 +76,10 @@ class Security(Workload):
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return SecurityClient(test, cluster, node)
 
-    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+    def list_requirements(self, test: RunView) -> Sequence[Requirement]:
         return [OperationsRecover(["install"], on_every_node=False)]
 
-    def checkers(self, test: Test) -> Sequence[Checker]:
+    def checkers(self, test: RunView) -> Sequence[Checker]:
         return SecurityChecker(len(test.nodes)), *build_common_checkers(test)
 
 

@@ -14,6 +14,7 @@ from splitbrain.checkers.evidence.requirement import Requirement
 from splitbrain.checkers.locks import Locks
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
+from splitbrain.harness.run_view import RunView
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster
@@ -54,10 +55,10 @@ class Semaphore(Workload):
             )
         )
 
-    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+    def list_requirements(self, test: RunView) -> Sequence[Requirement]:
         return [OperationsRecover(["acquire"], grace_seconds=FREE_SECONDS, on_every_node=False)]
 
-    def checkers(self, test: Test) -> Sequence[Checker]:
+    def checkers(self, test: RunView) -> Sequence[Checker]:
         return Locks(lease_seconds=LEASE_SECONDS, places=PLACES), *build_common_checkers(test)
 
 

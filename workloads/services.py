@@ -25,8 +25,10 @@ from splitbrain.harness.generator import PENDING, Context, Generator, Operation,
 from splitbrain.harness.history import Op
 from splitbrain.harness.reading.judge.exemptions import apply_terms
 from splitbrain.harness.reading.judge.windows import Terms
-from splitbrain.harness.systems import Options, System
-from splitbrain.harness.test import Checker, Client, Test, Workload
+from splitbrain.harness.records.declarations import Declarations
+from splitbrain.harness.run_view import RunView, WorkloadWithLongFaults
+from splitbrain.harness.systems import Options
+from splitbrain.harness.test import Checker, Client, Test
 from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.workloads._checkers import build_common_checkers
@@ -50,7 +52,7 @@ INSTANCES_MAX = 2
 """The most instances that one client has of one service at a time."""
 
 
-class Services(Workload):
+class Services(WorkloadWithLongFaults):
     """A workload that registers and deregisters service instances, and checks that queries soon return
     exactly the running ones."""
 
@@ -72,9 +74,9 @@ class Services(Workload):
             default=BlockingQueryGenerator((0,) * test.concurrency),
         )
 
-    def long_fault_seconds(self, system: System, options: Options) -> float:
+    def compute_long_fault_seconds(self, declared: Declarations, options: Options) -> float:
         # The discovery bound, plus a second to observe the result.
-        bound = _find_discovery_bound(system, options)
+        bound = _find_discovery_bound(declared, options)
         return 0.0 if bound is None else bound + 1.0
 
     def make_probe_operation(self) -> Operation:
@@ -91,12 +93,12 @@ class Services(Workload):
             await test.open_system_client(cluster, node, "register", "deregister", "discover")
         )
 
-    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+    def list_requirements(self, test: RunView) -> Sequence[Requirement]:
         return WritesAreSeen(_list_accesses, after_heal=False), FailureOutlastsBound(
             get_discovery_bound_seconds(test), test.nodes
         )
 
-    def checkers(self, test: Test) -> Sequence[Checker]:
+    def checkers(self, test: RunView) -> Sequence[Checker]:
         fresh = must_reads_be_fresh(test)
         indexes: Checker = LookupIndexes(
             fresh=fresh, nodes=list_servers_with_monotonic_reads(test), required=False
@@ -246,22 +248,21 @@ def may_lose_instances_late(test: Test) -> bool:
     return bool(nemesis.series) and not all(get_fault_kind(kind).victims_known for kind in nemesis.kinds)
 
 
-def get_discovery_bound_seconds(test: Test) -> float:
+def get_discovery_bound_seconds(test: RunView) -> float:
     """Return the promised limit, in seconds, on how long a change may take to appear in service queries.
 
     Raises SetupError if the system promises no limit.
     """
-    if not (bound := _find_discovery_bound(test.system, test.options)):
-        raise SetupError(
-            f"{test.system.name} does not say how soon services are found (MembershipBounds.discover)"
-        )
+    if not (bound := _find_discovery_bound(test.declared, test.options)):
+        name = test.declared.system_name
+        raise SetupError(f"{name} does not say how soon services are found (MembershipBounds.discover)")
     return bound
 
 
-def _find_discovery_bound(system: System, options: Options) -> float | None:
-    if (bounds := system.membership_bounds(options)) is not None:
-        return bounds.discover
-    return system.get_max_recovery_seconds(options) if options.client else None  # a system file has no other
+def _find_discovery_bound(declared: Declarations, options: Options) -> float | None:
+    if declared.membership is not None:
+        return declared.membership.discover
+    return declared.recovery_seconds if options.client else None  # a system file has no other
 
 
 def _list_accesses(op: Op) -> Iterator[Access]:

@@ -23,6 +23,7 @@ from splitbrain.checkers.versions.staleness import Staleness
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
 from splitbrain.harness.history import Op, VersionedValue
+from splitbrain.harness.run_view import RunView
 from splitbrain.harness.systems.clients import KV, Watching
 from splitbrain.harness.test import SINGLE_KEYS, Checker, Client, Test, Workload
 from splitbrain.harness.workload_profile import WorkloadProfile
@@ -70,10 +71,10 @@ class Session(Workload):
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return SessionClient(await test.open_system_client(cluster, node, "read", "write"))
 
-    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+    def list_requirements(self, test: RunView) -> Sequence[Requirement]:
         return require_visible_writes(test, "write")
 
-    def checkers(self, test: Test) -> Sequence[Checker]:
+    def checkers(self, test: RunView) -> Sequence[Checker]:
         servers = ServerLocalReads(test.nodes[: test.options.servers], one_sequence=True)
         return (
             *([servers] if must_server_reads_be_monotonic(test) else []),

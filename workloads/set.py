@@ -20,6 +20,7 @@ from splitbrain.checkers.set_full import SetFull
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.history import History, Op
+from splitbrain.harness.run_view import RunView
 from splitbrain.harness.systems.clients import KV
 from splitbrain.harness.systems.support.keys import list_scanned_values
 from splitbrain.harness.test import SINGLE_KEYS, Checker, Client, OnlineChecker, Test, Workload
@@ -77,19 +78,19 @@ class Set(Workload):
         client = await test.open_system_client(cluster, node, "write", "scan")
         return SetClient(client, test.options.key_separator)
 
-    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+    def list_requirements(self, test: RunView) -> Sequence[Requirement]:
         is_strict = test.promise is None or (test.promise.is_unconditional and test.requires_fresh_reads)
         if is_strict or is_eventual(test):
             # The final reads must show every element, so the recovery need not wait for a read.
             return OperationsRecover(["add"]), WritesAreSeen(_list_accesses, after_heal=False)
         return require_visible_writes(test, "add", _list_accesses)
 
-    def checkers(self, test: Test) -> Sequence[Checker]:
+    def checkers(self, test: RunView) -> Sequence[Checker]:
         converges, deadline = test.promise.staleness if test.promise else None, None
         if not test.requires_fresh_reads:
-            if converges is None and test.script is not None and not test.script.final:
+            if converges is None and not test.judging.final:
                 converges = math.inf  # without final reads, a loss cannot be distinguished from a lag
-            elif test.judges_convergence:
+            elif test.judging.judges_convergence:
                 deadline = get_convergence_deadline(test)
                 converges = deadline.seconds if is_eventual(test) else converges
         return (
@@ -97,7 +98,7 @@ class Set(Workload):
             SetFull(
                 linearizable=test.requires_fresh_reads,
                 converges=converges,
-                on_every_node=test.requires_evidence,
+                on_every_node=test.judging.evidence,
                 deadline=deadline,
                 is_eventual=is_eventual(test),
             ),

@@ -24,6 +24,7 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
 from splitbrain.harness.history import Op, VersionedValue
+from splitbrain.harness.run_view import RunView
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.consul_api.client import check_response
 from splitbrain.harness.systems.consul_api.http import call_agent
@@ -73,10 +74,10 @@ class Snapshot(Workload):
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return SnapshotClient(test, cluster, node)
 
-    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+    def list_requirements(self, test: RunView) -> Sequence[Requirement]:
         return OperationsRecover(["write"], on_every_node=False), WritesAreSeen(after_heal=False)
 
-    def checkers(self, test: Test) -> Sequence[Checker]:
+    def checkers(self, test: RunView) -> Sequence[Checker]:
         return Snapshots(), *build_common_checkers(test, WAIT_SECONDS)
 
 

@@ -25,6 +25,7 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness.errors import Indeterminate, Refused, Unanswered
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
 from splitbrain.harness.history import Op
+from splitbrain.harness.run_view import RunView
 from splitbrain.harness.systems.publishing import Publishing
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.workload_profile import WorkloadProfile
@@ -82,12 +83,12 @@ class Stream(Workload):
         connect = partial(test.open_system_client, cluster, node, "publish", "has_stream", "read_stream")
         return StreamClient(await connect(), connect)
 
-    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+    def list_requirements(self, test: RunView) -> Sequence[Requirement]:
         return OperationsRecover(
             ["publish"], _classify_operation, grace_seconds=STALL_SECONDS, on_every_node=False
         ), WritesAreSeen(_list_accesses, after_heal=False)
 
-    def checkers(self, test: Test) -> Sequence[Checker]:
+    def checkers(self, test: RunView) -> Sequence[Checker]:
         model = _list_promised_guarantees(test)
         contents = StreamContentsChecker(
             may_duplicate="at-least-once" in model, is_consumed="consumed" in model
@@ -95,7 +96,7 @@ class Stream(Workload):
         return contents, PublisherRecoveryChecker(), *build_common_checkers(test)
 
 
-def _list_promised_guarantees(test: Test) -> list[str]:
+def _list_promised_guarantees(test: RunView) -> list[str]:
     return ((test.promise and test.promise.model) or "exactly-once").split(",")
 
 

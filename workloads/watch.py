@@ -21,6 +21,7 @@ from splitbrain.checkers.evidence.visibility import Access
 from splitbrain.checkers.versions.watch import Watch as WatchChecker
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
 from splitbrain.harness.history import Op, VersionedValue
+from splitbrain.harness.run_view import RunView
 from splitbrain.harness.systems.clients import KV, Watching
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.workload_profile import WorkloadProfile
@@ -65,11 +66,11 @@ class Watch(Workload):
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return WatchClient(await test.open_system_client(cluster, node, "watch", "write"))
 
-    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+    def list_requirements(self, test: RunView) -> Sequence[Requirement]:
         return require_visible_writes(test, "write", _list_accesses)
 
-    def checkers(self, test: Test) -> Sequence[Checker]:
-        bound = test.system.get_max_recovery_seconds(test.options)
+    def checkers(self, test: RunView) -> Sequence[Checker]:
+        bound = test.declared.recovery_seconds
         return (
             WatchChecker(
                 WAKE, bound, fresh=must_reads_be_fresh(test), nodes=list_servers_with_monotonic_reads(test)

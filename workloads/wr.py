@@ -16,6 +16,7 @@ from splitbrain.checkers.evidence.requirement import Requirement
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.history import History, Op
+from splitbrain.harness.run_view import RunView
 from splitbrain.harness.test import Test
 from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.workloads._settled import read_until_nodes_agree
@@ -53,12 +54,12 @@ class WriteReadRegisterWorkload(Append):
         read = Operation("txn", [["r", "kept", None]])
         return read_until_nodes_agree(test, read) if _can_lag_hide_loss(test) else None
 
-    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+    def list_requirements(self, test: RunView) -> Sequence[Requirement]:
         kept = LastReadsAreComplete("showed the run's first write", _shows_first_write, "txn")
         return [*super().list_requirements(test), *([kept] if _can_lag_hide_loss(test) else [])]
 
 
-def _can_lag_hide_loss(test: Test) -> bool:
+def _can_lag_hide_loss(test: RunView) -> bool:
     promise = test.promise
     return (
         promise is not None

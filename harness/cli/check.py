@@ -423,12 +423,12 @@ def _check_stored_run(path: Path, history: History, *, untrusted: bool, own_code
     """Check a run's history with the run's own checkers. Write verdicts.json if a kill prevented that."""
     from splitbrain.harness import store
     from splitbrain.harness.checker_assembly import build_checkers
-    from splitbrain.harness.execution.recheck import load_stored_test
     from splitbrain.harness.reading import index
     from splitbrain.harness.reading.harms.findings import add_harms
     from splitbrain.harness.reading.results import write_results_and_report
+    from splitbrain.harness.recheck import load_stored_run
     from splitbrain.harness.run.checking import check_history_and_decide_outcome, copy_run_observations
-    from splitbrain.harness.run.harm_watch import build_harm_context
+    from splitbrain.harness.run.harm_context import build_harm_context
     from splitbrain.harness.run.problems import Problem
     from splitbrain.harness.run.speed import list_speed_problems
     from splitbrain.harness.store import file_locks
@@ -436,15 +436,16 @@ def _check_stored_run(path: Path, history: History, *, untrusted: bool, own_code
     from splitbrain.harness.store.upgrade.runs import add_error_codes
 
     history = add_error_codes(store.read_test_record(path), history)
-    test = load_stored_test(path, untrusted=untrusted, own_code_only=own_code_only)
-    checkers, safety_only = build_checkers(test, history), test.nemesis.safety_only
-    faster = list_speed_problems(test.options.speed)
+    run = load_stored_run(path, untrusted=untrusted, own_code_only=own_code_only)
+    checkers = build_checkers(run, history)
+    safety_only = run.judging.safety_only
+    faster = list_speed_problems(run.options.speed)
     try:
         earlier = store.read_results(path)
     except FileNotFoundError:
         problems: list[Problem | store.ProblemRecord] = [*list_unfinished_problems(path), *faster]
         results = check_history_and_decide_outcome(history, checkers, problems, safety_only)
-        results = add_harms(results, history, build_harm_context(test), path)
+        results = add_harms(results, history, build_harm_context(run), path)
         if file_locks.is_held(path / store.LOCK):  # the run goes on, and will write its own results
             return _Checked(results)
         results = write_results_and_report(path, results)
@@ -454,7 +455,7 @@ def _check_stored_run(path: Path, history: History, *, untrusted: bool, own_code
     problems = [*earlier.problems, *earlier.tolerated, *faster]
     results = check_history_and_decide_outcome(history, checkers, problems, safety_only)
     copy_run_observations(earlier, results)
-    return _Checked(add_harms(results, history, build_harm_context(test), path), stored=earlier)
+    return _Checked(add_harms(results, history, build_harm_context(run), path), stored=earlier)
 
 
 # --- splitbrain export ---------------------------------------------------------------------------------

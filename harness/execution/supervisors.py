@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import NamedTuple, TextIO
 
 from splitbrain.harness.execution.inspection import pause_for_cluster_inspection
-from splitbrain.harness.execution.recheck import suggest_trust_flag
 from splitbrain.harness.history import History
+from splitbrain.harness.recheck import suggest_trust_flag
 from splitbrain.harness.records.standings import Standing
 from splitbrain.harness.run.compilation_progress import show_compilation_progress
 from splitbrain.harness.run.crowding import CpuLoadMonitor

@@ -4,7 +4,7 @@ A file without a version has version 1.
 """
 
 TEST = 8
-"""test.json. Format 1 has no `judging`; `harness.execution.recheck` completes it. Format 2 has no
+"""test.json. Format 1 has no `judging`; `harness.first_format` completes it. Format 2 has no
 `judging.evidence`, `share`, `roles` or options for Kubernetes, format 3 no `egress` or
 `said.works_without_messages`, format 4 no `fallback` or `origin`, and format 5 no `said.membership.wan`,
 and no `covers_clean_stops` in exemptions. Format 6 has no `lease` or `permits_loss` in its promise.

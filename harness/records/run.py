@@ -57,7 +57,7 @@ class FaultChartStyleRecord(msgspec.Struct, kw_only=True):
 class AdapterAndWorldPropertiesRecord(msgspec.Struct, kw_only=True):
     """The properties of the adapter and the world that affect a run's verdict, as stored in test.json.
 
-    They allow a stored run to be checked without importing its adapter (see `harness.systems.recorded`).
+    They allow a stored run to be checked without importing its adapter (see `harness.run_view`).
     """
 
     promise: Promise | None

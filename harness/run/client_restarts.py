@@ -22,7 +22,7 @@ from collections import Counter
 from splitbrain.harness import generator as gen
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.history import Op
-from splitbrain.harness.reading.judge.doubts import ENDED_BY_RESTART
+from splitbrain.harness.reading.judge.doubts import ENDED_BY_RESTART, RESTART_PATIENCE_SECONDS
 from splitbrain.harness.run.driver import PhaseDriver
 from splitbrain.harness.systems.described.system import DescribedSystem
 from splitbrain.harness.systems.support import client_program
@@ -30,10 +30,8 @@ from splitbrain.harness.test import Test
 from splitbrain.harness.workload_profile import get_profile
 from splitbrain.harness.worlds import Cluster
 
-PATIENCE_SECONDS = 3.0
-
 _ERRORS_MIN = 3
-_RELAPSE_NS = gen.nanoseconds(PATIENCE_SECONDS)
+_RELAPSE_NS = gen.nanoseconds(RESTART_PATIENCE_SECONDS)
 _PROBATION_SUCCESSES = 100
 """How often a new process must succeed, in addition to the old one's successes since the last fault."""
 HEALTHY_CODES = (ErrorCode.MISMATCH, ErrorCode.CONFLICT, ErrorCode.UNSUPPORTED, ErrorCode.NOT_SENT)
@@ -47,7 +45,7 @@ class ClientRestarts:
         self._test = test
         self._cluster = cluster
         self._driver = driver
-        self._patience_ns = gen.nanoseconds(PATIENCE_SECONDS)
+        self._patience_ns = gen.nanoseconds(RESTART_PATIENCE_SECONDS)
         self._errors: dict[tuple[str, str | None], list[int]] = {}
         """For each node and each function, the times of its errors since its last success."""
         self.last_error_ns = 0

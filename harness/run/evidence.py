@@ -10,13 +10,11 @@ import msgspec
 from splitbrain.checkers.deadlines import allow_for_backoff, compute_skew_seconds
 from splitbrain.checkers.evidence.detection import FailureOutlastsBound
 from splitbrain.checkers.evidence.old_data import find_unwritable_keys, list_written_keys
-from splitbrain.checkers.evidence.operations import OperationsRecover, ServiceCollector, classify_operation
+from splitbrain.checkers.evidence.operations import ServiceCollector, classify_operation
 from splitbrain.checkers.evidence.requirement import (
     BASELINE_MAX,
-    NothingDeclared,
     ObservedRun,
     Progress,
-    Requirement,
 )
 from splitbrain.harness import generator as gen
 from splitbrain.harness.errors import ErrorCode
@@ -27,18 +25,11 @@ from splitbrain.harness.generator import Context, Generator, Operation, Source
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.run.client_restarts import HEALTHY_CODES
 from splitbrain.harness.run.driver import PhaseDriver
+from splitbrain.harness.run.requirements import list_requirements
 from splitbrain.harness.systems.declared import get_recovery_limit_seconds
 from splitbrain.harness.test import Test
 
 _ELEMENTS_MAX = 100
-
-
-def list_requirements(test: Test) -> list[Requirement]:
-    """Return the workload's requirements, and the one that all workloads share."""
-    declared = [*test.workload.list_requirements(test)]
-    if any(isinstance(requirement, OperationsRecover) for requirement in declared):
-        return declared
-    return [OperationsRecover(may_be_sold_out=not declared), *(declared or [NothingDeclared()])]
 
 
 def extend_baseline(baseline: list[Op], event: Op) -> bool:

@@ -9,6 +9,7 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Generator, Operation, Source
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.reading.judge.doubts import CLOCK_SKEW
+from splitbrain.harness.run.convergence import ConvergenceWatch, Converging
 from splitbrain.harness.run.driver import PhaseDriver
 from splitbrain.harness.run.evidence import extend_default_deadline, measure_skew_seconds
 from splitbrain.harness.run.lateness import note_missed_default
@@ -51,26 +52,6 @@ class AwaitsSkewedWork(Protocol):
     """A workload whose deadline for late work is extended by the skew of the nodes' clocks."""
 
     def build_wait_for_skew(self, test: Test, history: History, seconds: float) -> Source: ...
-
-
-class ConvergenceWatch(Protocol):
-    """The keys on which the nodes have yet to converge, according to their final reads."""
-
-    due_ns: int
-    """The time by which they must have converged."""
-    pause_seconds: float
-    """The time between two rounds of reads."""
-
-    def record(self, completion: Op) -> None: ...
-
-    def list_pending_reads(self) -> Sequence[Operation]: ...
-
-
-@runtime_checkable
-class Converging(Protocol):
-    """A workload that can test the model "eventual"."""
-
-    def watch_convergence(self, test: Test, history: History) -> ConvergenceWatch: ...
 
 
 async def run_final_phase(

@@ -7,31 +7,18 @@ harm. A run that would report no such harm does not wait.
 from __future__ import annotations
 
 from splitbrain.harness import generator as gen
-from splitbrain.harness.generator import Generator, Operation
-from splitbrain.harness.history import Op
-from splitbrain.harness.reading.harms.findings import HarmContext, iter_sampled_harms
+from splitbrain.harness.generator import Generator
+from splitbrain.harness.reading.harms.findings import iter_sampled_harms
 from splitbrain.harness.records.finding_rules import LATENCY
 from splitbrain.harness.run.driver import PhaseDriver
+from splitbrain.harness.run.harm_context import build_harm_context
 from splitbrain.harness.run.sampling import Sampler
-from splitbrain.harness.systems.declared import list_third_party_nodes
 from splitbrain.harness.test import Test
 
 _WAITS_SECONDS = (3.0, 4.0, 8.0)
 """The waits are few, because the history is read after each."""
 _LAST_REQUESTS_NS = 500_000_000
 """An idle wait ends with requests, because only the samples up to the history's last event count."""
-
-
-def build_harm_context(test: Test) -> HarmContext:
-    def is_meant_to_block(event: Op) -> bool:
-        return test.workload.get_blocking_seconds(Operation(event.f, event.value, key=event.key)) > 0
-
-    return HarmContext(
-        speed=test.options.speed,
-        safety_only=test.nemesis.safety_only,
-        third_party=list_third_party_nodes(test.system, test.options),
-        is_meant_to_block=is_meant_to_block,
-    )
 
 
 class HarmWatch:

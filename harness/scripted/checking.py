@@ -344,7 +344,7 @@ class RequestChecks:
 
     def _judge_promise(self, group: _Group, mixed_keys: Collection[Any]) -> Verdict:
         test, promise = self._test, group.promise
-        checker = apply_terms(group.checker, build_terms(promise, test.system, test.options))
+        checker = apply_terms(group.checker, build_terms(promise, test))
         faults = [op for op in self._reveal() if op.process == NEMESIS]
         events = sorted([*faults, *group.events], key=lambda op: op.index)
         verdict = self._judge_keys(checker, events)

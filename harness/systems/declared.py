@@ -5,9 +5,15 @@ from __future__ import annotations
 from collections.abc import Mapping
 from difflib import get_close_matches
 
+from splitbrain.harness.records.declarations import Declarations
 from splitbrain.harness.records.options import Options
 from splitbrain.harness.records.promises import Promise
-from splitbrain.harness.systems.abilities import HasThirdPartyNodes, Maintainable, RestrictsMaintenance
+from splitbrain.harness.systems.abilities import (
+    HasThirdPartyNodes,
+    Maintainable,
+    Replicated,
+    RestrictsMaintenance,
+)
 from splitbrain.harness.systems.system import System
 
 
@@ -52,12 +58,24 @@ def get_recovery_limit_seconds(system: object) -> float | None:
     return getattr(system, "recovery_limit_seconds", None)
 
 
+def read_declarations(system: System, options: Options) -> Declarations:
+    """Ask the adapter for all that its checkers need, besides its promise."""
+    return Declarations(
+        system_name=system.name,
+        recovery_seconds=system.get_max_recovery_seconds(options),
+        fault_seconds=system.get_fault_duration_seconds(options),
+        membership=system.membership_bounds(options),
+        origins=get_bound_origins(system),
+        recovery_limit_seconds=get_recovery_limit_seconds(system),
+        is_replicated=isinstance(system, Replicated),
+        works_without_messages=system.works_without_messages,
+        third_party_nodes=list_third_party_nodes(system, options),
+    )
+
+
 def find_longest_recovery(system: System, options: Options) -> tuple[float, str]:
     """Return the seconds after which a system that has not recovered is blamed, and where they come from."""
-    bound, limit = system.get_max_recovery_seconds(options), get_recovery_limit_seconds(system)
-    if limit is not None and limit > bound:
-        return limit, "the longest wait without `recovery`"
-    return bound, get_bound_origins(system).get("recovery", "")
+    return read_declarations(system, options).find_longest_recovery()
 
 
 def describe_origin(key: str, *, is_given: bool) -> str:

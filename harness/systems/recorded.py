@@ -1,4 +1,4 @@
-"""Stand-ins for an adapter, built from a run's record, so that the run can be checked without the adapter."""
+"""Stand-ins for the absent adapter of a stored run, which a user's workload gets as `test.system`."""
 
 from __future__ import annotations
 

@@ -9,6 +9,7 @@ from splitbrain import Promise
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator.simulate import simulate
 from splitbrain.harness.history import History, Op
+from splitbrain.harness.records.declarations import Declarations
 from splitbrain.harness.store.failures import list_verdict_failures
 from splitbrain.harness.systems.described.reading import InvalidSystemFile
 from splitbrain.harness.systems.described.system import create_system_from_file
@@ -19,9 +20,9 @@ RECOVERY_SECONDS = 40
 
 
 def make_test(lease):
-    system = SimpleNamespace(get_max_recovery_seconds=lambda options: RECOVERY_SECONDS)
+    declared = Declarations(system_name="locks", recovery_seconds=RECOVERY_SECONDS, fault_seconds=4.0)
     promise = Promise("One holder", lease=lease)
-    return SimpleNamespace(promise=promise, workload=lock.Mutex(), system=system, options=None)
+    return SimpleNamespace(promise=promise, workload=lock.Mutex(), declared=declared, options=None)
 
 
 @pytest.fixture

@@ -15,9 +15,11 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.generator import Context, Generator, Operation, Source, Step
 from splitbrain.harness.history import Op
-from splitbrain.harness.systems import Options, System
+from splitbrain.harness.records.declarations import Declarations
+from splitbrain.harness.run_view import RunView, WorkloadWithLongFaults
+from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.consul_api.fixtures import has_only_passing
-from splitbrain.harness.test import Checker, Client, Test, Workload
+from splitbrain.harness.test import Checker, Client, Test
 from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._checkers import build_common_checkers
@@ -33,7 +35,7 @@ MARGIN_SECONDS = 7.0
 """The usual time for the last heal and an election, and the time to observe the result of a stage."""
 
 
-class AgentWorkload(Workload):
+class AgentWorkload(WorkloadWithLongFaults):
     """A workload that changes the services and checks of agents, and compares all views of them."""
 
     name = "agent"
@@ -56,7 +58,7 @@ class AgentWorkload(Workload):
             gen.time_limit(test.time_limit, main), _Stages(test, _build_stages(test, test.time_limit))
         )
 
-    def long_fault_seconds(self, system: System, options: Options) -> float:
+    def compute_long_fault_seconds(self, declared: Declarations, options: Options) -> float:
         return 8.0  # longer than an agent holds a request, so that a sync fails
 
     def get_seconds_to_run_after_heal(self, test: Test) -> float:
@@ -75,10 +77,10 @@ class AgentWorkload(Workload):
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return AgentClient(test, cluster, node)
 
-    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+    def list_requirements(self, test: RunView) -> Sequence[Requirement]:
         return [OperationsRecover(["register"], on_every_node=False)]
 
-    def checkers(self, test: Test) -> Sequence[Checker]:
+    def checkers(self, test: RunView) -> Sequence[Checker]:
         settle = get_discovery_bound_seconds(test)
         only_passing = [node for node in test.nodes if has_only_passing(test.options, node)]
         return (

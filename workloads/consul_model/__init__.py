@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from weakref import WeakKeyDictionary
 
+from splitbrain.harness.run_view import RunView
 from splitbrain.harness.systems.proconsul.adapter import Proconsul
 from splitbrain.harness.test import Test
 from splitbrain.harness.worlds import Cluster, SetupError
@@ -46,7 +47,7 @@ class ConsulModel(ModelWorkload):
     sweep_weight = 12
     sweep_rates = (100.0, 200.0)
 
-    def create_model(self, test: Test) -> ConsulApi:
+    def create_model(self, test: RunView) -> ConsulApi:
         return ConsulApi(is_consul=test.promise is not None and test.promise.model == "consul")
 
     async def open_client(self, test: Test, cluster: Cluster, node: str) -> ConsulApiClient:

@@ -12,9 +12,11 @@ from splitbrain.checkers.evidence.operations import OperationsRecover
 from splitbrain.checkers.evidence.requirement import Requirement
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Context, Operation, Source
-from splitbrain.harness.systems import Options, System
+from splitbrain.harness.records.declarations import Declarations
+from splitbrain.harness.run_view import RunView, WorkloadWithLongFaults
+from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.consul_api.fixtures import TOKEN_TTL_SECONDS, get_down_policy
-from splitbrain.harness.test import Checker, Client, Test, Workload
+from splitbrain.harness.test import Checker, Client, Test
 from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._checkers import build_common_checkers
@@ -36,7 +38,7 @@ SETTLED_SECONDS = 18.0
 """How long clients continue after the cluster has settled."""
 
 
-class TokensWorkload(Workload):
+class TokensWorkload(WorkloadWithLongFaults):
     """A workload that checks the rights, revocation and expiry of ACL tokens on all agents."""
 
     name = "tokens"
@@ -48,6 +50,8 @@ class TokensWorkload(Workload):
     profile = WorkloadProfile(functions=("create", "revoke", "use", "ping"))
 
     def generator(self, test: Test) -> Source:
+        settled_seconds = test.time_limit + _get_settle_seconds(test)
+
         @cache
         def define_token(number: int) -> dict[str, Any]:
             random = test.make_random_generator(f"token {number}")
@@ -80,7 +84,7 @@ class TokensWorkload(Workload):
                 numbers = [second - LIFETIME_SECONDS, second - LIFETIME_SECONDS + 1]
             number = random.choice(numbers)
             # During faults, one request that hangs would hide the results of the others.
-            several = 8 if second > test.time_limit + _get_settle_seconds(test) else 1
+            several = 8 if second > settled_seconds else 1
             table, size = random.choice(
                 [(BY_AUTHORIZER["agent"], 1)] * 4
                 + [(ENDPOINTS, several)] * 3
@@ -94,7 +98,7 @@ class TokensWorkload(Workload):
 
         return gen.any_of(generate_changes(), gen.stagger(1 / USE_RATE, draw_use))
 
-    def long_fault_seconds(self, system: System, options: Options) -> float:
+    def compute_long_fault_seconds(self, declared: Declarations, options: Options) -> float:
         return 14.0  # an agent usually gives up on its servers within half of that
 
     def get_seconds_to_run_after_heal(self, test: Test) -> float:
@@ -109,10 +113,10 @@ class TokensWorkload(Workload):
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return TokensClient(lambda: ConsulApi(test, cluster, node))
 
-    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+    def list_requirements(self, test: RunView) -> Sequence[Requirement]:
         return [OperationsRecover(["create"], on_every_node=False)]
 
-    def checkers(self, test: Test) -> Sequence[Checker]:
+    def checkers(self, test: RunView) -> Sequence[Checker]:
         options = test.options
         servers = {
             node: options.restrict_to_datacenter_of(node).nodes[: options.servers] for node in test.nodes
@@ -128,5 +132,5 @@ class TokensWorkload(Workload):
         return tokens, *build_common_checkers(test)
 
 
-def _get_settle_seconds(test: Test) -> float:
-    return max(get_discovery_bound_seconds(test), test.system.get_max_recovery_seconds(test.options))
+def _get_settle_seconds(test: RunView) -> float:
+    return max(get_discovery_bound_seconds(test), test.declared.recovery_seconds)

@@ -49,6 +49,8 @@ PRECAUTIONS = ("speed", "clock", "switch")
 """The problems that count only in a run that has missed a time bound."""
 ENDED_BY_RESTART = "ended-by-restart"
 """The code of another such problem: all errors ended when the client program was restarted."""
+RESTART_PATIENCE_SECONDS = 3.0
+"""How long a client program's errors must last before the run restarts it."""
 
 OVERLOADED = "overloaded"
 """The status of a problem if the system still did not serve, and the processors were saturated."""

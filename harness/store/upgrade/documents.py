@@ -124,7 +124,7 @@ def _upgrade_document(kind: str, document: bytes, place: Path) -> bytes:
 def _upgrade_test(test: _Fields, version: int) -> None:
     _rename_bug(test)
     test.setdefault("history_format", 1)
-    if version < 4 and test.get("judging"):  # `harness.execution.recheck` completes format 1
+    if version < 4 and test.get("judging"):  # `harness.first_format` completes format 1
         test["judging"] |= {"collects_evidence": version >= 3, "judges_convergence": False}
     if version < 8 and test.get("judging"):
         test["judging"]["judges_mismatches"] = False

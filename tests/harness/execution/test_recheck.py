@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import shutil
+import subprocess
+import sys
 from pathlib import Path
 
 import msgspec
@@ -11,12 +13,12 @@ import pytest
 
 from splitbrain import workloads
 from splitbrain.harness import assembly, checker_assembly, cli, options, registry, run_metadata, store
-from splitbrain.harness.execution import stored_test
-from splitbrain.harness.execution.recheck import load_stored_test
 from splitbrain.harness.history import History
 from splitbrain.harness.options import resolve
+from splitbrain.harness.recheck import load_stored_run
 from splitbrain.harness.records import formats
 from splitbrain.harness.run.checking import check_history_and_decide_outcome
+from splitbrain.harness.run_view import build_stored_run
 from splitbrain.harness.scenarios.replay import replay
 from splitbrain.harness.scenarios.scenario import Fault, Scenario
 from splitbrain.harness.scenarios.script import Invocation
@@ -75,10 +77,10 @@ def assert_same_verdict(directory, capsys):
         capsys.readouterr()
         assert cli.main(["check", str(path)]) == store.EXIT_CODES[stored.outcome]
         assert capsys.readouterr().out.startswith(f"{path}: {stored.outcome}: {stored.summary}")
-    test = load_stored_test(directory)
+    test = load_stored_run(directory)
     history = History.read(directory / "history.jsonl")
     again = check_history_and_decide_outcome(
-        history, checker_assembly.build_checkers(test), stored.problems, test.nemesis.safety_only
+        history, checker_assembly.build_checkers(test), stored.problems, test.judging.safety_only
     )
     assert [(one.checker, one.valid, one.summary) for one in again.verdicts] == [
         (one.checker, one.valid, one.summary) for one in stored.verdicts
@@ -164,9 +166,7 @@ def test_the_record_holds_all_that_the_checkers_of_any_system_and_workload_are_g
             written = msgspec.json.encode(
                 run_metadata.add_metadata_to_record(record, live, registry.create_world("sim"))
             )
-            stored = stored_test.build_test_for_recheck(
-                msgspec.json.decode(written, type=store.TestRecord), untrusted=True
-            )
+            stored = build_stored_run(msgspec.json.decode(written, type=store.TestRecord), live.workload)
             assert configuration(checker_assembly.build_checkers(stored)) == configuration(
                 checker_assembly.build_checkers(live)
             )
@@ -179,6 +179,62 @@ def test_a_run_of_each_format_keeps_its_verdict(sample, tmp_path, capsys) -> Non
     directory = shutil.copytree(STORED / sample, tmp_path / sample)
     code = store.EXIT_CODES[store.read_results(directory).outcome]
     assert cli.main(["check", str(directory)]) == code, capsys.readouterr().out
+
+
+def test_the_check_of_a_built_in_workload_loads_no_loop_nemesis_world_or_adapter(tmp_path) -> None:
+    words = "--world=sim --workload=register --nemesis=partition --nodes=3 --rate=20 --time-limit=3"
+    directory, results = run(tmp_path, *words.split())
+    program = "import sys; from splitbrain.harness import cli; cli.main(sys.argv[1:]); print(*sys.modules)"
+    command = [sys.executable, "-c", program, "check", str(directory)]
+    output = subprocess.run(command, capture_output=True, text=True, check=True).stdout
+    assert output.startswith(f"{directory}: {results.outcome}:")
+    loaded = {name.removeprefix("splitbrain.") for name in output.splitlines()[-1].split()}
+    assert "workloads.register" in loaded
+    assert not loaded & {
+        "nemesis",
+        "harness.execution",
+        "harness.run.driver",
+        "harness.worlds.sim",
+        "harness.systems.proconsul",
+        "harness.systems.recorded",
+        "harness.systems.described.system",
+    }
+
+
+OWN_WORKLOAD = """
+from splitbrain.checkers.availability import Availability
+from splitbrain.workloads.set import Set
+
+class Own(Set):
+    def checkers(self, test):
+        assert test.seed == 1
+        return *super().checkers(test), Availability(test.system.get_max_recovery_seconds(test.options))
+"""
+
+
+@pytest.mark.parametrize("system", ["memory", "absent_store:Store"])
+def test_a_users_workload_gets_a_whole_test_also_without_its_adapter(system, tmp_path, monkeypatch) -> None:
+    monkeypatch.syspath_prepend(tmp_path)
+    (tmp_path / "own_set.py").write_text(OWN_WORKLOAD)
+    words = "--world=memory --system=memory --workload=own_set:Own --time-limit=0.3"
+    directory, results = run(tmp_path, *words.split())
+    record = store.read_test_record(directory)
+    store.write_test_record(directory, msgspec.structs.replace(record, system=system))
+    checkers = checker_assembly.build_checkers(load_stored_run(directory))
+    again = check_history_and_decide_outcome(History.read(directory / "history.jsonl"), checkers, [])
+    assert (again.outcome, again.summary) == (results.outcome, results.summary)
+
+
+@pytest.mark.parametrize("nemesis", ["none", "kill,pause", "broken-disk", "all", "swarm"])
+def test_a_record_of_format_1_gets_the_requested_faults_from_its_marks(nemesis, tmp_path) -> None:
+    record = SweepPlan(workloads=("register",), nemesis=nemesis).build_test_record("register", 1)
+    live = assembly.build_test(record)
+    record = run_metadata.add_metadata_to_record(record, live, registry.create_world("sim"))
+    store.write_test_record(tmp_path, record)
+    downgrade(tmp_path)
+    judging = load_stored_run(tmp_path, untrusted=True).judging
+    assert sorted(judging.asked) == sorted(live.judging.asked)
+    assert judging.safety_only == (nemesis == "broken-disk")
 
 
 def test_a_newer_format_is_refused_with_the_remedy(tmp_path) -> None:

@@ -12,7 +12,7 @@ from splitbrain.harness.reading.judge.judgement import judge_run
 from splitbrain.harness.reading.judge.third_party import BACK
 from splitbrain.harness.reading.report.usage import read_usage
 from splitbrain.harness.records.finding_rules import get_finding_rules
-from splitbrain.harness.run.harm_watch import build_harm_context
+from splitbrain.harness.run.harm_context import build_harm_context
 from splitbrain.harness.store import ProblemRecord, StoreError, run_directory, samples
 from splitbrain.harness.store.coverage import collect_findings
 from splitbrain.harness.store.signatures import list_keys
@@ -81,7 +81,7 @@ def judge(tmp_path):
         blocks=0,
         record=(),
         details=(),
-        system=None,
+        third_party=(),
         problems=(),
         **curves,
     ):
@@ -91,9 +91,9 @@ def judge(tmp_path):
         fields = {"nodes": {"api": build_samples(**curves)}, **dict(record)}
         samples.write(tmp_path, samples.SampleRecord(**fields))
         test = SimpleNamespace(
-            system=system,
+            declared=SimpleNamespace(third_party_nodes=third_party),
             options=SimpleNamespace(speed=1),
-            nemesis=SimpleNamespace(safety_only=False),
+            judging=SimpleNamespace(safety_only=False),
             workload=SimpleNamespace(get_blocking_seconds=lambda operation: blocks),
         )
         found = FaultEffectiveness([], NODES, NODES, seconds=4).check(history).details
@@ -106,7 +106,7 @@ def judge(tmp_path):
 @pytest.mark.parametrize(("third_party", "outcome"), [("api", "valid"), ("db", "invalid")])
 def test_a_third_party_only_gets_the_finding_also_in_a_recheck(judge, tmp_path, third_party, outcome):
     case = {"threads": steps(3, 4, 300, 11, 600), "record": {"fail": ("leak",)}}
-    results = judge(system=SimpleNamespace(list_third_party_nodes=lambda options: [third_party]), **case)
+    results = judge(third_party=[third_party], **case)
     assert results.outcome == outcome and THREADS in collect_findings(results.verdicts)
     run_directory.write(tmp_path / "verdicts.json", results)
     assert judge(**case).outcome == outcome

@@ -12,7 +12,7 @@ from splitbrain import History
 from splitbrain.harness import assembly, registry, run_metadata, store
 from splitbrain.harness.campaigns.shrinking.script_extraction import find_first_anomaly_window
 from splitbrain.harness.cli import main
-from splitbrain.harness.execution import stored_test
+from splitbrain.harness.recheck import load_stored_run
 from splitbrain.harness.scenarios.scenario import Fault, Scenario, read, write
 from splitbrain.harness.simulation.sweep import SweepPlan
 from splitbrain.harness.store import signatures
@@ -85,5 +85,4 @@ def test_a_run_of_format_3_takes_the_need_for_messages_from_its_system(tmp_path)
     fields = msgspec.to_builtins(record) | {"format": 3}
     del fields["said"]["works_without_messages"]
     (tmp_path / "test.json").write_text(json.dumps(fields))
-    record = store.read_test_record(tmp_path)
-    assert stored_test.build_test_for_recheck(record, untrusted=True).system.works_without_messages
+    assert load_stored_run(tmp_path, untrusted=True).declared.works_without_messages

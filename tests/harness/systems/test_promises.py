@@ -11,10 +11,10 @@ import pytest
 
 from splitbrain.harness import assembly, checker_assembly, registry, run_metadata, store
 from splitbrain.harness import options as run_options
-from splitbrain.harness.execution import stored_test
 from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.options import resolve
+from splitbrain.harness.run_view import build_stored_run
 from splitbrain.harness.store import AdapterAndWorldPropertiesRecord
 from splitbrain.harness.systems import Exemption, Options, Promise, is_setting
 from splitbrain.harness.systems.postgres.adapter import Postgres
@@ -156,6 +156,10 @@ def duplicate_after(kind: str) -> History:
     return History([Op(at, at, type_, who, f, None, value) for at, (type_, who, f, value) in enumerate(rows)])
 
 
+def view_stored_run(record):
+    return build_stored_run(record, assembly.find_workload(record.workload))
+
+
 @pytest.mark.parametrize("told", [False, True])
 @pytest.mark.parametrize(("kind", "valid"), [("kill", "allowed"), ("pause", "invalid")])
 def test_a_stored_run_is_judged_by_its_exemptions(told: bool, kind: str, valid: str) -> None:
@@ -165,7 +169,8 @@ def test_a_stored_run_is_judged_by_its_exemptions(told: bool, kind: str, valid: 
     )
     stored = msgspec.json.decode(msgspec.json.encode(record), type=type(record))
     assert "Earlier writes may be lost in a crash of n1" in stored.promise
-    checker = checker_assembly.build_checkers(assembly.build_test(stored, from_record=told))[0]
+    run = view_stored_run(stored) if told else assembly.build_test(stored)
+    checker = checker_assembly.build_checkers(run)[0]
     assert checker.check(duplicate_after(kind)).valid == valid
 
 
@@ -208,7 +213,7 @@ def test_a_stored_run_is_judged_by_the_faults_that_its_adapter_survived(monkeypa
     with monkeypatch.context() as patch:
         patch.setattr(Postgres, "list_survived_faults", lambda *_: ["kill"], raising=False)
         stored = store_record("--system=postgres --nodes=1", "ids")
-    checker = checker_assembly.build_checkers(stored_test.build_test_for_recheck(stored))[0]
+    checker = checker_assembly.build_checkers(view_stored_run(stored))[0]
     assert checker.check(duplicate_after(kind)).valid == valid
 
 
@@ -222,5 +227,5 @@ def test_an_adapter_cannot_survive_an_unknown_kind(monkeypatch):
 def test_the_final_reads_of_an_earlier_release_are_not_compared(version, is_compared, tmp_path):
     stored = msgspec.structs.replace(store_record("--system=postgres --reads=stale", "set"), format=version)
     store.write_test_record(tmp_path, stored)
-    test = stored_test.build_test_for_recheck(store.read_test_record(tmp_path))
+    test = view_stored_run(store.read_test_record(tmp_path))
     assert (test.workload.checkers(test)[0].deadline is not None) == is_compared
