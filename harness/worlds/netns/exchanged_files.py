@@ -8,7 +8,9 @@ Rules
 2. The kernel does not tell which node has used a file. It is a single node's own if its path has that node's
    name or address, or if only that node's commands name it or its directory.
 3. A file that several nodes hold open is not a single node's own.
-4. Pid files and caches have no data.
+4. Pid files and the caches of the user's tools have no data.
+5. A node that lists a directory finds the other nodes' files. There, a node's name in a file's name proves
+   nothing, and a new file counts even if it was not read, unless it is a log.
 """
 
 from __future__ import annotations
@@ -17,6 +19,7 @@ import os
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
+from functools import cache
 from itertools import islice
 from pathlib import Path
 
@@ -25,7 +28,8 @@ from splitbrain.harness.worlds.netns.private_entries import list_open_files, rea
 from splitbrain.harness.worlds.netns.unreached import find_changes
 
 _PATHS_MAX = 20
-_WITHOUT_DATA = re.compile(r"\.pid$|/\.cache/")
+_WITHOUT_DATA = re.compile(r"\.pid$|/node_modules/\.cache/")
+_LOG = re.compile(r"\.log\b[^/]*$")
 
 
 def list_exchanged_files(
@@ -49,12 +53,15 @@ def list_exchanged_files(
     common_paths = {path for paths in named_paths.values() for path in paths} - set(own_paths)
 
     def is_exchanged(path: str, stored_path: str) -> bool:
+        directory = os.path.dirname(path)
+        was_listed = _was_read(os.path.dirname(stored_path), since_ns) and not _has_modules(directory)
         is_mapped = any(path in mapped for _, mapped in held)
-        if not (is_mapped or _was_read(stored_path, since_ns)):
+        is_listed_entry = was_listed and _is_new(stored_path, since_ns) and not _LOG.search(path)
+        if not (is_mapped or is_listed_entry or _was_read(stored_path, since_ns)):
             return False
         if sum(path in opened or path in mapped for opened, mapped in held) > 1:
             return True
-        if node_name.search(_remove_common_directories(path, common_paths)):
+        if node_name.search(_remove_common_directories(directory if was_listed else path, common_paths)):
             return False
         return not any(map(Path(path).is_relative_to, own_paths))
 
@@ -63,10 +70,25 @@ def list_exchanged_files(
 
 def _find_changed_files(files: FileCopy, since_ns: int) -> Iterator[tuple[str, str]]:
     """Yield the path of each file in the copy, and the path at which its content is stored."""
+    user_cache = os.path.realpath(os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache"))
     for top, upper in files.list_changed_directories():
         for rest in find_changes(upper, since_ns):
-            if not _WITHOUT_DATA.search(top + rest) and not files.copies.is_unchanged(top + rest):
-                yield top + rest, upper + rest
+            path = top + rest
+            if _WITHOUT_DATA.search(path) or Path(path).is_relative_to(user_cache):
+                continue
+            if not files.copies.is_unchanged(path):
+                yield path, upper + rest
+
+
+@cache
+def _has_modules(directory: str) -> bool:
+    """Return whether Python may have listed the directory to import from it."""
+    return any(Path(directory).glob("*.py"))
+
+
+def _is_new(path: str, since_ns: int) -> bool:
+    birth_ns = read_birth_time_ns(path)
+    return birth_ns is None or birth_ns >= since_ns
 
 
 def _was_read(path: str, since_ns: int) -> bool:

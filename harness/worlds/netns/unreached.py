@@ -11,6 +11,7 @@ Rules
 from __future__ import annotations
 
 import os
+import stat
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from itertools import islice
@@ -65,15 +66,28 @@ def find_changes(top: str, since_ns: int, skipped: Collection[str] = ()) -> Iter
 
 
 def _walk(directory: str, device: int, since_ns: int, skipped: Collection[str] = ()) -> Iterator[str]:
-    entries = {entry.name: entry for entry in os.scandir(directory)}
-    if _STORE_MARKER in entries:
+    names = _list_names(directory)
+    if _STORE_MARKER in names:
         return
-    for name, entry in entries.items():
+    for name in names:
         if name in (*skipped, MACHINE, "__pycache__") or name.startswith(JVM_COUNTERS):
             continue
+        path = os.path.join(directory, name)
         with suppress(OSError):  # it has vanished
-            found = entry.stat(follow_symlinks=False)
-            if entry.is_dir(follow_symlinks=False) and found.st_dev == device:
-                yield from _walk(entry.path, device, since_ns)
-            elif entry.is_file(follow_symlinks=False) and found.st_ctime_ns >= since_ns:
-                yield entry.path
+            found = os.lstat(path)
+            if stat.S_ISDIR(found.st_mode) and found.st_dev == device:
+                yield from _walk(path, device, since_ns)
+            elif stat.S_ISREG(found.st_mode) and found.st_ctime_ns >= since_ns:
+                yield path
+
+
+def _list_names(directory: str) -> list[str]:
+    """List a directory without changing its access time, which shows whether a node has listed it."""
+    try:
+        descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_NOATIME)
+    except PermissionError:  # only the owner may use that flag
+        return os.listdir(directory)
+    try:
+        return os.listdir(descriptor)
+    finally:
+        os.close(descriptor)

@@ -32,6 +32,54 @@ def test_unreplicated_nodes_with_one_directory_are_unknown(tmp_path):
     assert "db/ids, which they all share here" in found["summary"]
 
 
+def test_a_cache_directory_in_the_project_is_an_exchange(tmp_path):
+    (tmp_path / ".cache").mkdir()
+    found = run_store(tmp_path, f'nodes = 2\ncommand = "{STORE} {{here}}/.cache"', "--nemesis=none")
+    assert found["outcome"] == "unknown", found["summary"]
+    assert ".cache/ids, which they all share here" in found["summary"]
+
+
+def run_beside_store(project, step):
+    """Run two more nodes, which repeat a shell command in the directory `common`."""
+    (project / "common").mkdir()
+    (project / "idle.sh").write_text(f"""
+cd "$(dirname "$0")/common"
+while sleep 0.3; do {step}; done
+""")
+    services = f"""
+requests_to = ["keeper"]
+service.keeper.command = "{STORE} {{data}}"
+service.idle.command = "sh {{here}}/idle.sh"
+service.idle.replicas = 2
+"""
+    return run_store(project, services, "--nemesis=none")
+
+
+@pytest.mark.parametrize(
+    "step",
+    [
+        pytest.param("touch $(date +%N); ls", id="names are the data"),
+        pytest.param("date >>$(hostname).state; cat *.state", id="all read each node's file"),
+    ],
+)
+def test_nodes_that_find_files_in_a_common_directory_are_unknown(tmp_path, step):
+    found = run_beside_store(tmp_path, step)
+    assert found["outcome"] == "unknown", found["summary"]
+    assert "which they all share here" in found["summary"]
+
+
+@pytest.mark.parametrize(
+    "step",
+    [
+        pytest.param("touch $(date +%N)", id="not listed"),
+        pytest.param("date >app.log.$(date +%N); ls", id="rotated logs"),
+    ],
+)
+def test_new_files_that_no_node_uses_are_no_exchange(tmp_path, step):
+    found = run_beside_store(tmp_path, step)
+    assert found["outcome"] == "valid", found["summary"]
+
+
 def test_they_pass_if_the_user_shares_it(tmp_path):
     found = run_store(tmp_path, f'nodes = 2\ncommand = "{STORE} {{here}}/db"', KILL, "--share=./db")
     assert found["outcome"] == "valid", found["summary"]
