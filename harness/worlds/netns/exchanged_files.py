@@ -94,6 +94,8 @@ def _is_new(path: str, since_ns: int) -> bool:
 def _was_read(path: str, since_ns: int) -> bool:
     with suppress(OSError):  # it has vanished
         found = os.lstat(path)
+        if found.st_size == 0 and found.st_atime_ns == found.st_mtime_ns:  # `touch` has set both times
+            return False
         # A new file's access time is that of its creation.
         unread_ns = read_birth_time_ns(path) or found.st_mtime_ns
         return found.st_atime_ns > max(unread_ns, since_ns)

@@ -71,11 +71,11 @@ def test_nodes_that_find_files_in_a_common_directory_are_unknown(tmp_path, step)
 @pytest.mark.parametrize(
     "step",
     [
-        pytest.param("touch $(date +%N)", id="not listed"),
+        pytest.param("touch heartbeat $(date +%N)", id="touched but not listed"),
         pytest.param("date >app.log.$(date +%N); ls", id="rotated logs"),
     ],
 )
-def test_new_files_that_no_node_uses_are_no_exchange(tmp_path, step):
+def test_files_that_no_node_reads_are_no_exchange(tmp_path, step):
     found = run_beside_store(tmp_path, step)
     assert found["outcome"] == "valid", found["summary"]
 
