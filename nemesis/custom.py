@@ -157,34 +157,18 @@ def _find_ended_nodes(cluster: Cluster, earlier_exits: int) -> set[str]:
     return {one.node for one in cluster.exits[earlier_exits:] if one.expected}
 
 
-class _PlaceholderNemesis(Nemesis):
-    """A stand-in for a user's nemesis class. It is used when a stored run is checked again, so that the class
-    need not be imported."""
-
-    async def start(self, cluster: Cluster, nodes: Sequence[str]) -> object:
-        raise NotImplementedError
-
-    async def stop(self, cluster: Cluster, nodes: Sequence[str]) -> None:
-        raise NotImplementedError
-
-
-def load_user_nemesis_factory(name: str, from_record: bool) -> Factory:
+def load_user_nemesis_factory(name: str) -> Factory:
     """Return the factory for a user's `Nemesis` or `FaultKind`, given as "module:Class".
 
-    With `from_record`, a placeholder is used and the class is not imported. Raises NemesisError if the class
-    cannot be found.
+    Raises NemesisError if the class cannot be found.
     """
     try:
-        found: object = None if from_record else registry.import_class("nemesis", name, search_here=True)
+        found: object = registry.import_class("nemesis", name, search_here=True)
         if isinstance(found, FaultKind):
             if found.inject is None:
                 raise NemesisError(f"{name}: a FaultKind needs `inject`, the function that starts the fault")
             return partial(_build_package_of_user_kind, replace(found, name=_choose_name(found.name)))
-        own: Nemesis = (
-            _PlaceholderNemesis()
-            if from_record
-            else registry.instantiate_class_by_name("nemesis", name, {}, Nemesis)
-        )
+        own: Nemesis = registry.instantiate_class_by_name("nemesis", name, {}, Nemesis)
     except registry.UnknownName as error:
         raise NemesisError(str(error)) from error
     if mistake := find_unknown_kind_error(own.acts_like or ()):

@@ -49,14 +49,12 @@ def build_package(
     nodes: int,
     timing: FaultTiming,
     seed: int,
-    from_record: bool = False,
     moment: str = "",
     forbidden: Mapping[str, str] | None = None,
 ) -> Package:
     """Build the nemeses and their schedule for a plan, or for the values of `--nemesis` and `--moment`.
 
-    Set `from_record` when checking a stored run: no user's class is imported then. `forbidden` maps each
-    disabled capability to advice on how to enable it.
+    `forbidden` maps each disabled capability to advice on how to enable it.
 
     Raises NemesisError for an unknown name, or a fault that the world does not support.
     """
@@ -72,7 +70,6 @@ def build_package(
             nodes=nodes,
             timing=timing,
             seed=seed,
-            from_record=from_record,
             forbidden=forbidden,
         )
         series = assign_timings(plan, live.series, is_drawn=False)
@@ -97,7 +94,7 @@ def build_package(
         plan = structs.replace(plan, faults=tuple(FaultOption(kind) for kind in kinds if kind not in skipped))
     plan = fit_plan_to_run(plan, timing, capabilities)
     is_plain = plan.has_only_options
-    faults = _list_faults_in_heal_order(plan, from_record)
+    faults = _list_faults_in_heal_order(plan)
     taking_turns = [
         position
         for position, fault, factory in faults
@@ -174,7 +171,7 @@ def _blame(plan: FaultPlan, position: int, key: str, why: str) -> NemesisError:
     return NemesisError(why) if plan.has_only_options else InvalidFault(position, key, why)
 
 
-def _list_faults_in_heal_order(plan: FaultPlan, from_record: bool) -> list[tuple[int, PlannedFault, Factory]]:
+def _list_faults_in_heal_order(plan: FaultPlan) -> list[tuple[int, PlannedFault, Factory]]:
     """Return each fault with its position and its factory. Users' own nemeses come first.
 
     The options of a kind become one fault, whose variants are all their words.
@@ -185,7 +182,7 @@ def _list_faults_in_heal_order(plan: FaultPlan, from_record: bool) -> list[tuple
         if fault.kind in _RIVALS and (rival := _RIVALS[fault.kind])[0] in kinds:
             raise _blame(plan, position, "kind", f"{rival[0]} and {fault.kind} {rival[1]}: name one of them")
         try:
-            factory = known.get(fault.kind) or custom.load_user_nemesis_factory(fault.kind, from_record)
+            factory = known.get(fault.kind) or custom.load_user_nemesis_factory(fault.kind)
         except NemesisError as error:
             raise _blame(plan, position, "kind", str(error)) from error
         if isinstance(fault, FaultOption):

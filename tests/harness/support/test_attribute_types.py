@@ -28,7 +28,7 @@ class Fault(Nemesis):
 LOADERS = {
     Memory: registry.create_system,
     Register: find_workload,
-    Fault: lambda name: load_user_nemesis_factory(name, from_record=False),
+    Fault: load_user_nemesis_factory,
 }
 
 
