@@ -40,6 +40,10 @@ class Sizes:
     applied_at_once: int = 0
     applied_bytes_at_once: int = 0
 
+    yield_us: int = 0
+    """The microseconds that pass whenever the driver's background work yields to the event loop. In the
+    simulator a yield otherwise takes no time, so no message could arrive between two steps of that work."""
+
     link_waiting_max: int = 0
     """The Raft messages that wait for a connection (`server.links`)."""
     lost_chunk: int = 0

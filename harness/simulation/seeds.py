@@ -235,7 +235,7 @@ class SweepPlan(BaseSpec, frozen=True, kw_only=True):
         random = Random(f"{seed}/knobs")
         system = registry.create_system(self.system)
         if self.is_quick:
-            knobs: Mapping[str, str] = draw_quick_settings(random, has_tiny_sizes=True)
+            knobs: Mapping[str, str] = draw_quick_settings(random, has_tiny_sizes=True, is_simulated=True)
         else:
             knobs = system.draw_random_settings(random)
         rates = [*workload_of(workload).sweep_rates] or system.search_space.rates or RATES

@@ -423,7 +423,7 @@ class Driver:
         regularly."""
         try:
             for _ in self.machine.restore_in_steps(snapshot.data):
-                await asyncio.sleep(0)
+                await self._yield_to_event_loop()
                 if self.failed.done():
                     return
             self.core.on_applied(snapshot.index)
@@ -438,7 +438,7 @@ class Driver:
         try:
             while self._backlog:
                 for _ in self._prepare_incremental_command(self._backlog[0]) or ():
-                    await asyncio.sleep(0)
+                    await self._yield_to_event_loop()
                 if self.failed.done():
                     return
                 entry = self._backlog.popleft()
@@ -448,14 +448,20 @@ class Driver:
                 if self._has_applied_enough(entries, size):
                     entries = size = 0
                     self._complete_read_barriers()
-                    await asyncio.sleep(0)
+                    await self._yield_to_event_loop()
             self._catching_up = None
             self._complete_read_barriers()
             self._schedule_core_step()
             for _ in self.machine.store.free_replaced_rows():
-                await asyncio.sleep(0)
+                await self._yield_to_event_loop()
         except Exception as error:  # see `stop_with_error`
             self.stop_with_error(error)
+
+    async def _yield_to_event_loop(self) -> None:
+        if self.sizes.yield_us:
+            await self._clock.sleep(self.sizes.yield_us * 1000)
+        else:
+            await asyncio.sleep(0)
 
     def _apply_entry(self, entry: Entry) -> None:
         result: Any = None
@@ -636,7 +642,7 @@ class Driver:
         pieces = []
         for piece in view.encode_chunks():
             pieces.append(piece)
-            await asyncio.sleep(0)  # yield to the event loop
+            await self._yield_to_event_loop()
         snapshot = Snapshot(index, term, configuration, b"".join(pieces))
         try:
             await self._storage.install_snapshot(snapshot)

@@ -11,6 +11,7 @@ import pytest
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.consul import Consul
 from splitbrain.harness.systems.proconsul import Proconsul
+from splitbrain.harness.systems.proconsul.search import draw_quick_settings
 from splitbrain.harness.trust.settings import is_harmless_setting
 from splitbrain.impl import gossip, raft
 from splitbrain.impl.config import BrokenConfig
@@ -41,6 +42,9 @@ def test_an_invalid_size_is_refused(sizes):
 
 def test_seeds_draw_every_size_with_and_without_each_other_one():
     settings = [Proconsul().draw_random_settings(Random(seed)).get("test_sizes") for seed in range(300)]
+    for seed in range(300):
+        quick = draw_quick_settings(Random(seed), has_tiny_sizes=True, is_simulated=True)
+        settings.append(quick.get("test_sizes"))
     assert None in settings
     assert all(is_harmless_setting(Proconsul(), "test_sizes", one) for one in filter(None, settings))
     drawn = [load(test_sizes=json.loads(one)).test_sizes for one in filter(None, settings)]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
 from copy import copy
 from random import Random
 
@@ -45,9 +46,13 @@ _SIZES = {
 into a packet, and the event buffer must hold the events of the time that one may take to spread."""
 
 
-def _draw_sizes(random: Random) -> str:
+_SIMULATED_SIZES = _SIZES | {"yield_us": (0, 1000, 3000, 10_000)}
+"""A real yield takes time by itself. The longest of these still lets a server keep up with a light load."""
+
+
+def _draw_sizes(random: Random, choices: Mapping[str, Sequence[int]] = _SIZES) -> str:
     """Draw a value of `test_sizes`. Each size is independent, since one that is tiny can hide another."""
-    sizes = {name: size for name, values in _SIZES.items() if (size := random.choice(values))}
+    sizes = {name: size for name, values in choices.items() if (size := random.choice(values))}
     return msgspec.json.encode(sizes).decode()
 
 
@@ -86,7 +91,9 @@ def draw_settings(random: Random) -> dict[str, str]:
     return _draw_configuration(Random(copy(random).getrandbits(64))) | _draw_thresholds(random)
 
 
-def draw_quick_settings(random: Random, *, has_tiny_sizes: bool) -> dict[str, str]:
+def draw_quick_settings(
+    random: Random, *, has_tiny_sizes: bool, is_simulated: bool = False
+) -> dict[str, str]:
     """Draw settings of the search space under which a run of a few seconds takes and installs snapshots.
 
     The features stay off, because they cost time and no fault touches them. Tiny sizes reach the code for
@@ -99,7 +106,7 @@ def draw_quick_settings(random: Random, *, has_tiny_sizes: bool) -> dict[str, st
         names += [name for name in optional if random.random() < 1 / 3]
     settings = {name: random.choice(values[name]) for name in names}
     if has_tiny_sizes and random.random() < 3 / 4:
-        settings["test_sizes"] = _draw_sizes(random)
+        settings["test_sizes"] = _draw_sizes(random, _SIMULATED_SIZES if is_simulated else _SIZES)
     return settings
 
 
