@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Protocol, cast
 
 import msgspec
 
+from splitbrain.harness.faults.operations import parse_fault_name
 from splitbrain.harness.faults.plan_text import has_turns
 from splitbrain.harness.records.declarations import Declarations
 from splitbrain.harness.records.options import Options
@@ -81,8 +82,7 @@ class StoredRun:
     concurrency: int
     time_limit: float
     operation_timeout: float
-    fault_kinds: frozenset[str] = frozenset()
-    """Empty, because test.json does not list them."""
+    fault_kinds: frozenset[str]
 
     @property
     def nodes(self) -> tuple[str, ...]:
@@ -122,6 +122,7 @@ def build_stored_run(record: TestRecord, workload: Workload) -> StoredRun:
         concurrency=record.concurrency,
         time_limit=record.time_limit,
         operation_timeout=record.operation_timeout,
+        fault_kinds=frozenset(parse_fault_name(f) for mark in record.marks for f in mark.start),
     )
 
 

@@ -119,8 +119,9 @@ def assign_timings(plan: FaultPlan, series: Sequence[FaultSeries], *, is_drawn: 
         if fault.until:
             return replace(one, timing="until")
         has_own_times = fault.every or fault.duration or fault.times or fault.trigger != Trigger()
-        adds = one.kind.isolates_nodes and not (has_own_times or fault.is_irregular or fault.links)
-        one = replace(one, may_test_availability=adds and not (has_run_times or plan.moment or plan.images))
+        may_add_faults = one.kind.isolates_nodes and not (has_own_times or fault.is_irregular or fault.links)
+        is_run_open = not (has_run_times or plan.moment or plan.images)
+        one = replace(one, may_test_availability=may_add_faults and is_run_open)
         # In a mixture, one kind of restart is as good as the next for seeing a recovery from them.
         if overlaps or CONSTANT in fault.variants or (plan.mixture and one.kind.needs_restart):
             return replace(one, timing="overlapping")
@@ -183,11 +184,11 @@ def _build_series(source: FaultSource, aimed: AimedFault) -> FaultSeries:
     if source.is_option and fault.trigger.timeout is not None:
         may_repeat = True  # without a timeout, it would wait for its moment in vain when it is alone
     return FaultSeries(
-        aimed.label,
-        aimed.label,
-        get_fault_kind(kind),
-        fault,
-        draw,
+        name=aimed.label,
+        key=aimed.label,
+        kind=get_fault_kind(kind),
+        fault=fault,
+        draw=draw,
         may_repeat=may_repeat,
         find_watch=aimed.find_watch,
     )

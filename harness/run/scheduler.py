@@ -8,9 +8,17 @@ A fault is timed in one of two ways:
 - A *track* has times, which the user has given or the seed has drawn. Tracks run side by side, and wait
   neither for a takeover nor for a recovery.
 
-The user gives times with `--interval`, `--fault-duration`, and a plan's `start`, `duration`, `every`, `times`
-or `after`. The seed draws them in the simulator, for `all` and `swarm`, for a sequence such as `rolling`, and
-for faults that wait for a trigger (`--moment`, `at`, `during`). If one fault has times, all get a track.
+If one fault has times, all get a track. Times come from:
+
+- a plan's `start`, `duration`, `every`, `times` and `after`, which are exact;
+- `--interval` and `--fault-duration`, which are means: each fault lasts from half to one and a half times its
+  duration, and starts anywhere in its interval;
+- the seed, in the simulator, for `all` and `swarm`, for a sequence such as `rolling`, and for faults with a
+  trigger (`--moment`, `at`, `during`). When such a fault is due, it waits for its trigger. It does not wait
+  for an `election`, but causes one.
+
+Among turns, the kinds that restart nodes come first, whatever the order of `--nemesis`. A restart would
+repair what another kind has broken, so it may follow that kind only after a whole recovery phase.
 """
 
 from __future__ import annotations
@@ -43,7 +51,7 @@ class _MovableSchedule(Protocol):
 
 
 def starts_with_turns(test: Test) -> bool:
-    """Return whether turns come first, because neither the user nor the seed has timed any fault.
+    """Return whether turns come first, because no fault has times, or because all have `until`.
 
     The seed also times overlapping faults from which the system need not recover, such as `broken-disk,kill`.
     One of those alone may do damage after which no overlap can be tested.
@@ -89,7 +97,8 @@ class Scheduler:
             # Each fault of the plan has one turn. The time limit is only their bound.
             return [self._lead_in, turns.take_planned_turns]
         if self._test.nemesis.has_overlaps:
-            # Several kinds, on five or more nodes or sparing the majority: each alone, and then together.
+            # The kinds can be active together and leave a majority, as on five or more nodes. Each has its
+            # turns alone. After a whole recovery phase they overlap, usually well past the time limit.
             return [self._lead_in, turns.take_owed_turns, turns.await_recovery, self._overlap_tracks]
         return [self._lead_in, turns.take_owed_turns, turns.take_further_turns, self._run_to_time_limit]
 
@@ -124,7 +133,7 @@ class Scheduler:
         if due_ns is not None and due_ns < self._cycle.limit_ns:
             await self._cycle.wait(due_ns)
             if not is_ready_for_faults(test, self._driver, due_ns):
-                delay.nanoseconds = None
+                delay.nanoseconds = None  # the tracks stand still during the wait
                 delay.nanoseconds = await self._await_first_success(due_ns)
         await self._run_to_time_limit()
 
@@ -140,6 +149,7 @@ class Scheduler:
     async def _run_to_time_limit(self) -> None:
         cycle = self._cycle
         assert cycle.operations is not None
+        cycle.resume_main_phase()
         left = await self._run_until(cycle.limit_ns, cycle.operations)
         cycle.clients = left and gen.clients(left)
         if left is None:
@@ -152,7 +162,7 @@ class Scheduler:
         """
         test, driver, cycle = self._test, self._driver, self._cycle
         longest_ns = compute_longest_wait_ns(test)
-        cycle.limit_ns += longest_ns
+        cycle.limit_ns += longest_ns  # so that the wait is not shown as overtime
         await cycle.wait(due_ns + longest_ns, lambda: is_ready_for_faults(test, driver, due_ns))
         lead_in_ns = min(due_ns, nanoseconds(_LEAD_IN_SECONDS))
         await cycle.wait(driver.first_success_ns + lead_in_ns)

@@ -107,7 +107,7 @@ class TurnTaker:
             await self._perform(turn)
 
     async def await_recovery(self) -> None:
-        """Wait until any of the faults may follow the last turn. Raises `Ended`."""
+        """Wait until any fault may follow, which may take a whole recovery phase. Raises `Ended`."""
         for turn in itertools.islice(self._iter_further_turns(), 1):
             await self._cycle.await_recovery(turn)
 

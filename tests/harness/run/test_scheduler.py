@@ -1,4 +1,4 @@
-"""Faults wait until the system has something to lose."""
+"""The steps of the main phase. Faults wait until the system has something to lose."""
 
 import asyncio
 import math
@@ -64,3 +64,22 @@ def test_a_simulated_seed_keeps_its_times(bench):
 def test_no_fault_waits_for_a_workload_that_sends_nothing_yet(bench):
     bench.workload.source = lambda: gen.repeat(Operation("read", time=gen.nanoseconds(6)))
     assert list_spans(bench, ONE_KILL, 0) == [(2, 5)]
+
+
+def test_faults_that_overlap_after_a_recovery_start_in_the_main_phase_again(bench):
+    timing = nemesis.FaultTiming(6.0, fault_seconds=1.0, nodes=bench.test.nodes)
+    package = nemesis.build_package(
+        "partition:one,kill:one", capabilities=bench.world.capabilities, nodes=5, timing=timing, seed=1
+    )
+    bench.change(time_limit=6.0, rate=20.0, nemesis=package)
+    phases_of_starts = []
+
+    def note_phase(event):
+        if event.f.startswith("start-"):
+            phases_of_starts.append(bench.observer.phases[-1])
+
+    bench.observer.on_event = note_phase
+    bench.drive()
+    has_recovered_between_faults = bench.observer.phases.count("recovery") == 2
+    assert has_recovered_between_faults
+    assert set(phases_of_starts) <= {"main", "faults", "overtime"}
