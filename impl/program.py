@@ -144,6 +144,9 @@ class AgentRunner:
                 finally:
                     names.close()
                     await self._watches.close()
+            except Exception:
+                api.abort()  # A failed agent completes no request, so waiting would only delay the exit.
+                raise
             finally:
                 await api.close()
         finally:

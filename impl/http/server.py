@@ -336,6 +336,13 @@ class HttpServer:
         for task in list(self._state.tasks.values()):
             task.cancel()
 
+    def abort(self) -> None:
+        """Drop all connections, and cancel the requests in progress."""
+        for connection in list(self._state.connections):
+            connection.transport.abort()
+        for task in list(self._state.tasks.values()):
+            task.cancel()
+
     async def _wait_for_pending_requests(self) -> None:
         if self._state.tasks:
             await asyncio.wait(list(self._state.tasks.values()), timeout=CLOSE_SECONDS)
