@@ -6,6 +6,7 @@ A crash that the log does not explain is named after its exit status.
 Rules
 -----
 1. A name has the error's type, and the innermost frame that is neither the runtime's nor only reports errors.
+   In Python, it is not a library's either (`libraries`).
 2. The message follows without its operands, unless the type names the mistake, as `KeyError` does.
 3. An assertion's expression is source code, so its numbers stay.
 """

@@ -23,7 +23,7 @@ class LoggedError(msgspec.Struct, kw_only=True, frozen=True):
     """The error in the program's words, or its name if no failure cites it. Of chained exceptions, this is
     the root cause."""
     frame: str = ""
-    """The innermost function outside the language's runtime and standard library."""
+    """The innermost function outside the language's runtime and standard library, and Python's libraries."""
     node: str = ""
     line: int = 0
     """The line of the node's log at which the first occurrence begins, from 1."""
@@ -36,7 +36,8 @@ class LoggedError(msgspec.Struct, kw_only=True, frozen=True):
     previous_name: str = ""
     """The same for release 0.4.0."""
     start_line_name: str = ""
-    """The name that releases 0.5.0 and 0.6.0 gave to this crash, if a healthy start has that line too."""
+    """The name that an earlier release gave to this crash: up to 0.6.0 after a line that a healthy start has
+    too, and up to 0.8.0 after the frame of a Python library."""
     last_entries: str = ""
     """For an exit, the first line of each of the last log entries, unless `excerpt` has the last."""
 

@@ -21,6 +21,7 @@ from splitbrain.harness.log_errors.formats import (
     get_value,
     search,
 )
+from splitbrain.harness.log_errors.libraries import drop_library_frames
 from splitbrain.harness.log_errors.lines import (
     LogLine,
     convert_to_plain_text,
@@ -82,7 +83,9 @@ class Trace:
 
     @property
     def frame(self) -> str:
-        return choose_frame(self.format, self.frames, self.lines[0].text)
+        is_python = self.format.foreign == PYTHON.foreign
+        frames = drop_library_frames(self.frames) if is_python else self.frames
+        return choose_frame(self.format, frames, self.lines[0].text)
 
     def is_fatal(self, status: str) -> bool:
         """Return whether such an error ends a process with `status`."""
@@ -93,7 +96,12 @@ class Trace:
         kind, frame = "assertion" if search(_ASSERTION, self.message) else self.format.kind, self.frame
         name = name_error(self.format, self.message, frame, nodes)
         if self.reason is None:
-            return build_record(kind, name, self.message, node, self.lines, frame)
+            record = build_record(kind, name, self.message, node, self.lines, frame)
+            innermost = choose_frame(self.format, self.frames, self.lines[0].text)
+            if innermost == frame:
+                return record
+            former_name = name_error(self.format, self.message, innermost, nodes)
+            return replace(record, start_line_name=_shorten(former_name))
         message = remove_prefix(self.reason.text)
         name = ": ".join(filter(None, (name, shorten_name(mask_operands(message, nodes)))))
         return build_record(kind, name, message, node, [self.reason, *self.lines], frame)

@@ -158,7 +158,7 @@ def _map_former_crash_keys(results: Results) -> dict[str, str]:
 
 
 def list_renamed_crashes(results: Results) -> list[tuple[str, str]]:
-    """Return the old key and today's of each crash that was named after a line of a healthy start."""
+    """Return the old key and today's of each crash that was named after a start's line or a library."""
     return [
         (kinds.join_key(kinds.CRASH, one.error.start_line_name), list_problem_failures(one)[0].key)
         for one in results.problems
