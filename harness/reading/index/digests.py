@@ -199,10 +199,21 @@ def _extract_metrics(results: Results) -> Iterator[tuple[str, float]]:
         "p50": latency.get("0.5"),
         "p99": latency.get("0.99"),
         "rate": performance.get("ok per second"),
-        "recovery": max(details.get("availability", {}).get("recovered seconds", {}).values(), default=None),
+        "recovery": _find_recovery_seconds(results),
         "detection": max(details.get("gossip", {}).get("detections seconds", ()), default=None),
     }
     return ((name, float(f"{value:.4g}")) for name, value in measured.items() if value is not None)
+
+
+def _find_recovery_seconds(results: Results) -> float | None:
+    """Return when the slowest node served after the last heal, or None unless all nodes have recovered."""
+    if any(one.kind in ("crash", "recovery") for one in results.problems):
+        return None
+    for verdict in results.verdicts:
+        if verdict.checker == "availability" and verdict.valid == "valid":
+            seconds: dict[str, float] = verdict.details.get("recovered seconds", {})
+            return max(seconds.values(), default=None)
+    return None
 
 
 # --- The file ----------------------------------------------------------------------------------------------
