@@ -15,6 +15,8 @@ Rules
 5. An *outage* lasts from the start of an attempt that was unserved or got no answer, to the next answer to
    any attempt. So requests that wait for a new leader, and then succeed, are an outage.
 6. A constant skew of the clocks is never healed, so it ends neither the baseline nor a recovery.
+7. A stated outage is no longer than it was *watched*. If no attempt was under way for over a second before
+   its end, it ends with the last attempt before that pause.
 """
 
 from __future__ import annotations
@@ -49,6 +51,7 @@ UNDER_WAY_NS = 500_000_000
 """A disturbance that is over this soon after a change of the faults has hit only requests under way."""
 _PATIENCE_NS_MIN = 1_000_000_000
 _PATIENCE_FACTOR = 3
+_UNWATCHED_NS = 1_000_000_000
 
 DECLINES = (ErrorCode.MISMATCH, ErrorCode.CONFLICT)
 UNSENT = (ErrorCode.NOT_SENT, ErrorCode.UNSUPPORTED)
@@ -201,8 +204,7 @@ class Attempts:
         answers_ns = np.sort(some.ended_ns[is_answer])
         successes_ns = some.ended_ns[has_ended & (some.result == SUCCESS)]
         latencies = np.sort(some.list_latencies(end_ns))
-        is_unanswered = ~is_answer & (some.result != UNCOUNTED)
-        onsets_ns = some.began_ns[is_unanswered | some.is_unserved(end_ns)]
+        onsets_ns = some._list_outage_onsets_ns(end_ns)
         next_answers_ns = np.append(answers_ns, end_ns)[answers_ns.searchsorted(onsets_ns)]
         return Service(
             attempts=len(some),
@@ -214,6 +216,30 @@ class Attempts:
             returned=_to_seconds(answers_ns[0] - begin_ns) if len(answers_ns) else None,
             outage=_to_seconds((next_answers_ns - onsets_ns).max(initial=0)),
         )
+
+    def measure_watched(self, begin_ns: int, end_ns: int) -> Service:
+        """Return the result of `measure`, with an outage that is no longer than it was watched."""
+        service = self.measure(begin_ns, end_ns)
+        if not service.outage:
+            return service
+        some = self.between(begin_ns, end_ns)
+        answers = some.take(some.is_answered(end_ns))
+        order = answers.ended_ns.argsort()
+        onsets_ns = some._list_outage_onsets_ns(end_ns)
+        next_answers = answers.ended_ns[order].searchsorted(onsets_ns)
+        # An outage without a next answer ends with the interval.
+        asked_ns = np.append(answers.began_ns[order], end_ns)[next_answers]
+        answered_ns = np.append(answers.ended_ns[order], end_ns)[next_answers]
+        busy_until_ns = np.maximum.accumulate(some.ended_ns)
+        previous = np.maximum(some.began_ns.searchsorted(asked_ns) - 1, 0)
+        paused_ns = busy_until_ns[previous]
+        is_cut = (onsets_ns < asked_ns) & (asked_ns - paused_ns > _UNWATCHED_NS)
+        lengths_ns = np.where(is_cut, paused_ns, answered_ns) - onsets_ns
+        return msgspec.structs.replace(service, outage=_to_seconds(lengths_ns.max()))
+
+    def _list_outage_onsets_ns(self, end_ns: int) -> NDArray[np.int64]:
+        is_unanswered = ~self.is_answered(end_ns) & (self.result != UNCOUNTED)
+        return self.began_ns[is_unanswered | self.is_unserved(end_ns)]
 
     def _group(self, column: NDArray[np.int32], names: Sequence[str | None]) -> dict[str, Attempts]:
         present = np.flatnonzero(np.bincount(column)).tolist()

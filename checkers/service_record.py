@@ -54,7 +54,10 @@ def select_requests(history: History) -> Attempts:
 def record_period(requests: Attempts, period: Period) -> PeriodRecord:
     attempts = requests.between(period.begin_ns, period.end_ns)
     by_operation, by_node = (
-        {name: groups[name].measure(period.begin_ns, period.end_ns) for name in [*groups][:_GROUPS_MAX]}
+        {
+            name: groups[name].measure_watched(period.begin_ns, period.end_ns)
+            for name in [*groups][:_GROUPS_MAX]
+        }
         for groups in (attempts.group_by_operation(), attempts.group_by_node())
     )
     faults = period.faults[-_GROUPS_MAX:]
@@ -63,7 +66,7 @@ def record_period(requests: Attempts, period: Period) -> PeriodRecord:
         at=round(period.begin_ns / 1e9, 3),
         seconds=round(period.seconds, 3),
         faults=[(fault.kind, round(fault.begin_ns / 1e9, 3), sorted(fault.nodes)) for fault in faults],
-        service=attempts.measure(period.begin_ns, period.end_ns),
+        service=attempts.measure_watched(period.begin_ns, period.end_ns),
         by_operation=by_operation,
         by_node=by_node,
     )

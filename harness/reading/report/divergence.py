@@ -10,6 +10,7 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from itertools import zip_longest
+from math import inf
 from typing import Any
 
 import msgspec
@@ -42,6 +43,8 @@ class ReplicaDivergence:
     copies are lists, it is the write of `element`."""
     element: int | None = None
     """If the copies are lists, the first element at which they differ."""
+    is_deletion: bool = False
+    """Whether `write` deleted the key, so that the copies without it are the newest."""
 
 
 def parse_replica_differences(verdict: Verdict) -> Mapping[str, Mapping[str, Any]]:
@@ -63,7 +66,8 @@ def find_first_divergence(
     differs.
 
     `differences` is {key: {node: [value, version]}}. A key is dated by the latest write whose value one of
-    the replicas holds, and a list by the first element that differs. Keys without a date count as the last.
+    the replicas holds, and a list by the first element that differs. A deletion is a write of the value None.
+    Keys without a date count as the last.
     """
     writes = _index_writes(history)
     found = [_build_divergence_for_key(key, copies, writes) for key, copies in differences.items()]
@@ -184,10 +188,11 @@ def _build_divergence_for_key(key: str, copies: Mapping[str, Any], writes: _Writ
         return sorted(unique, key=lambda item: item[0][0].index)
 
     write = element = None
+    deletions = writes.get((_strip_key_prefix(key), str(None)), ()) if None in values else ()
     if appends := list_unique_writes(_list_first_differing_elements(values)):
         write, element = appends[0]
     elif overwrites := list_unique_writes(values):
-        write, _ = overwrites[-1]
+        write = _choose_newest_write(overwrites[-1][0], deletions)
     return ReplicaDivergence(
         key=key,
         odd_nodes=tuple(node for group in others for node in group) if has_largest else (),
@@ -197,7 +202,27 @@ def _build_divergence_for_key(key: str, copies: Mapping[str, Any], writes: _Writ
         ),
         write=write,
         element=element,
+        is_deletion=write in deletions,
     )
+
+
+def _choose_newest_write(
+    write: tuple[Op, Op | None], deletions: Sequence[tuple[Op, Op | None]]
+) -> tuple[Op, Op | None] | None:
+    """Return the last deletion that followed `write`, or else `write`, or None if the order is unknown."""
+    acknowledged = _find_acknowledgement_index(write)
+    later = [
+        one for one in deletions if acknowledged < one[0].index and _find_acknowledgement_index(one) < inf
+    ]
+    if later:
+        return max(later, key=lambda one: one[0].index)
+    is_newest = all(_find_acknowledgement_index(one) < write[0].index for one in deletions)
+    return write if is_newest else None
+
+
+def _find_acknowledgement_index(write: tuple[Op, Op | None]) -> float:
+    _, ended = write
+    return ended.index if ended is not None and ended.type == "ok" else inf
 
 
 def _format_replica_value(value: Any, version: int, *, among: Sequence[Any]) -> str:

@@ -120,7 +120,7 @@ def _find_downtime(span: FaultSpan, sides: Sequence[Side], operations: Collectio
     if _has_outage(side.requests, end_ns) or not service.answers:
         candidates.append(_Downtime(span, f"request{via}", service))
     for name, attempts in side.requests.group_by_operation().items() if service.answers else ():
-        own = attempts.measure(round(span.begin * 1e9), end_ns)
+        own = attempts.measure_watched(round(span.begin * 1e9), end_ns)
         if name in operations and own.errors >= max(_OPERATION_ERRORS_MIN, own.answers):
             candidates.append(_Downtime(span, f"{quote(name)}{via}", own))
     longest = max((one.service.outage for one in candidates), default=0.0)

@@ -12,6 +12,7 @@ from splitbrain.harness.reading.report.outage_evidence import find_outage_eviden
 from splitbrain.harness.reading.report.raft_rules import RULES
 from splitbrain.harness.records.spec import IDLE
 from splitbrain.harness.store import Results, TestRecord
+from splitbrain.harness.store.anomalies import rank_anomalies
 from splitbrain.harness.store.signatures import list_keys
 from splitbrain.harness.support.terminal import pluralize
 
@@ -65,7 +66,8 @@ def describe_expectation(test: TestRecord | None, results: Results, rule: str = 
             f"The system works again {f'within {bound:g} s ' if bound else ''}after the last fault has ended."
         )
     broken = {one.checker for one in results.verdicts if one.valid == "invalid"}
-    if broken == {"replicas"}:
+    anomalies = rank_anomalies(results)
+    if anomalies and anomalies[0].verdict.checker == "replicas":  # as in the headline
         return "After the last fault has ended, all replicas come to hold the same data."
     if list_keys(results) == ["locks:lock-is-not-free"]:
         return "A lock that its holder has abandoned becomes free again."

@@ -6,15 +6,18 @@ from collections.abc import Sequence
 
 from splitbrain.harness.faults.kinds.narration import join_words
 from splitbrain.harness.history import History
+from splitbrain.harness.reading.report.downtime import measure_longest_outage
 from splitbrain.harness.reading.report.findings import FAILED_CHECK, Finding
 from splitbrain.harness.reading.report.formatting import format_duration, format_seconds
 from splitbrain.harness.reading.report.member_views import PoolViews
 from splitbrain.harness.reading.report.story import Analysis
-from splitbrain.harness.records.failure_kinds import CRASH, format_title, get_kind
+from splitbrain.harness.records.failure_kinds import CRASH, NOT_RECOVERED, format_title, get_kind
 from splitbrain.harness.store import Results
 from splitbrain.harness.store.anomalies import ClassifiedAnomaly, list_deciding_problems, rank_anomalies
 from splitbrain.harness.store.signatures import find_own_title, list_keys
 from splitbrain.harness.support.terminal import pluralize
+
+_LONG_OUTAGE_SECONDS = 5.0
 
 
 def describe_extent(analysis: Analysis, pools: Sequence[PoolViews], summary: str) -> str:
@@ -64,6 +67,16 @@ def list_other_failures(analysis: Analysis) -> list[str]:
     if subject.outcome == "no liveness":  # its headline is not the title of its key
         shown.update(map(format_title, list_keys(subject)))
     return [title for title in dict.fromkeys(titles) if title not in shown]
+
+
+def has_outage_beside_failure(analysis: Analysis) -> bool:
+    """Return whether an outage fails the run too, or is long, and no crash explains it."""
+    results = analysis.run.results
+    if results is None:
+        return False
+    kinds = {get_kind(key) for key in list_keys(results)}
+    is_serious = NOT_RECOVERED in kinds or measure_longest_outage(results) >= _LONG_OUTAGE_SECONDS
+    return is_serious and CRASH not in kinds
 
 
 def _name_crashed_nodes(results: Results) -> str:

@@ -72,7 +72,7 @@ class FaultService:
             served, silent = (sorted(some) for some in _divide_nodes(own, begin_ns, end_ns))
             is_split = served and silent and not self._is_routed
             note = f"{join_nodes(served)} served, but {join_nodes(silent)} did not" if is_split else ""
-            sides.append(Side(name, nodes, own.measure(begin_ns, end_ns), is_unharmed, note, own))
+            sides.append(Side(name, nodes, own.measure_watched(begin_ns, end_ns), is_unharmed, note, own))
         return sides if span.is_confirmed else []
 
     def describe_returns(self, span: FaultSpan) -> list[str]:

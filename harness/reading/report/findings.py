@@ -425,6 +425,8 @@ def _build_divergence_finding(
     verb = "sent" if event is begun else "acknowledged"
     where = operations.describe_node_and_time(event)
     subject = "The newest of these values"
+    if divergence.is_deletion:
+        subject = "The missing key is the newest state. It"
     if divergence.element is not None:
         subject = f"The first element that differs, {divergence.element},"
     text += f" {subject} is from {operations.describe(begun)}, {verb} {where}."

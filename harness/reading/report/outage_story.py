@@ -207,7 +207,7 @@ def _describe_nodes(
 ) -> Iterator[str]:
     """Yield for the first nodes whether they ran between the two times, and their last words."""
     assert run.history is not None
-    is_at_end = until * 1e9 >= get_service_account(run.history).periods[-1].begin_ns
+    is_at_end = until * 1e9 > get_service_account(run.history).periods[-1].begin_ns + _ROUNDING_NS
     has_failed = run.results is not None and run.results.outcome in FAILED  # a pass quotes no log
     for node in nodes[:_NODES_MAX]:
         log = next((log for log in logs if log.node == node and not log.error), None)

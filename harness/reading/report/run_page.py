@@ -117,6 +117,7 @@ def _render(analysis: Analysis, *, has_issue: bool, has_logs: bool) -> str:
         has_failed=outcome in FAILED,
         extent=extent.describe_extent(analysis, shown["pools"], why) if outcome in FAILED else why,
         other_failures=extent.list_other_failures(analysis) if outcome in FAILED else [],
+        unfolds_outage=outcome in FAILED and extent.has_outage_beside_failure(analysis),
         fallback_notices=format_fallback_notices([run.test.fallback] if run.test is not None else []),
         findings=collect_passing_findings(run.results.verdicts) if run.results is not None else {},
         untested=list_untested(run.results) if run.results is not None else [],
