@@ -26,6 +26,7 @@ _SIMULATION = f"{PurePath(__file__).parent}"
 _SEARCH = f"{_IMPL / 'bugs' / 'search.py'}"
 _SUBJECT_LENGTH_MAX = 200
 _RULE = re.compile(r"^- ([A-Z][\w -]+): (.*(?:\n  .*)*)", re.MULTILINE)
+_UNVERIFIED = re.compile(r"^Does not verify\n-+\n(?:.+\n)*", re.MULTILINE)
 
 
 class Line(NamedTuple):
@@ -135,7 +136,8 @@ def read_rules() -> dict[str, str]:
     """Return each invariant's rule, as the docstring of its module states it. That module must be loaded."""
     package = __name__.rpartition(".")[0]
     modules = [module for name, module in [*sys.modules.items()] if name.startswith(package)]
-    found = (match for module in modules for match in _RULE.findall(module.__doc__ or ""))
+    verified = (_UNVERIFIED.sub("", module.__doc__ or "") for module in modules)
+    found = (match for text in verified for match in _RULE.findall(text))
     return {name: " ".join(rule.split()) for name, rule in found}
 
 

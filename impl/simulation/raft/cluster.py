@@ -13,6 +13,11 @@ faults.
 
 The seed, the setting, the classes under test and the calls made determine a run. Each purpose has its own
 random generator, so removing one fault leaves the other draws unchanged until the runs diverge.
+
+Verifies, besides the invariants
+--------------------------------
+- Liveness: once all faults have healed, the servers elect a leader, and every member applies a new entry.
+- Message Storm: the servers do not answer messages with ever more messages.
 """
 
 from __future__ import annotations
@@ -129,7 +134,7 @@ class Cluster:
         self.config = setting.config
         self.faults = Faults()
         member_count = setting.servers + setting.nonvoters
-        names = [str(number) for number in range(1, member_count + setting.spares + 1)]
+        names = [f"n{number}" for number in range(1, member_count + setting.spares + 1)]
         self.servers = {name: SimulatedServer(name, Disk(self.config.trailing_entries)) for name in names}
         self.invariants = RaftInvariants(lambda name: self.servers[name].to_local_time_ns(self.now_ns))
         self.reached: Counter[str] = Counter()
@@ -248,11 +253,13 @@ class Cluster:
             if all(member.applied_index >= index for member in members):
                 return
         states = [
-            f"{core.id}: {core.role.value} term {core.term} last {core.last_index} "
-            f"applied {core.applied_index}"
+            f"{core.id} is {core.role.value} in term {core.term}, "
+            f"and has applied {core.applied_index} of {core.last_index} entries"
             for _, core in self.list_running_servers()
         ]
-        raise PropertyViolated("Liveness", f"no convergence within {within_ns} ns after healing: {states}")
+        raise PropertyViolated(
+            "Liveness", f"no convergence within {within_ns / 1e9:g} s after the heal: {'; '.join(states)}"
+        )
 
     # ---- Servers
 
@@ -260,7 +267,7 @@ class Cluster:
         """Start a server from what its disk holds."""
         restored = server.disk.read_state()
         server.life += 1
-        random = self.make_random(f"server {server.id}, life {server.life}")
+        random = self.make_random(f"server {_get_number(server.id)}, life {server.life}")
         # The monotonic clock has a new origin after each boot.
         server.clock_offset_ns = int(random.random() * 1e9) - self.now_ns * server.clock_rate // PPM
         server.machine = self._machine()
@@ -512,7 +519,11 @@ class Cluster:
 
 def make_placeholder_address(name: ServerId) -> str:
     """Return a placeholder address for the server `name`."""
-    return f"10.0.0.{name}:8300"
+    return f"10.0.0.{_get_number(name)}:8300"
+
+
+def _get_number(name: ServerId) -> str:
+    return name.removeprefix("n")
 
 
 def _classify_write(server: SimulatedServer, write: Effects | Snapshot) -> RecordKind | None:

@@ -183,9 +183,11 @@ def test_a_cluster_that_cannot_converge_is_found_out() -> None:
     class Unhealable(Simulation):
         def heal(self) -> None:
             super().heal()
-            self.cut_links([("1", "2"), ("2", "1")])
+            self.cut_links([("n1", "n2"), ("n2", "n1")])
 
-    with pytest.raises(PropertyViolated, match="Liveness"):
+    with pytest.raises(
+        PropertyViolated, match=r"Liveness: no convergence within 1 s after the heal: n1 is .*; n2 is "
+    ):
         Unhealable(1, SimulationParameters(servers=2)).heal_and_check_liveness(1000 * MILLISECOND_NS)
 
 

@@ -24,6 +24,11 @@ def test_each_reported_invariant_has_a_rule():
     assert names | changes._STATE_OF_RULES.keys() <= read_rules().keys()
 
 
+def test_a_rule_is_never_taken_from_what_a_module_does_not_verify():
+    assert read_rules()["Liveness"].startswith("once all faults have healed")
+    assert "Message Storm" in read_rules()
+
+
 def test_a_late_violation_leads_back_to_the_line_that_caused_it():
     log = ChangeLog(None)
     core = log.instrument(list_bugs()["AdvancesMatchIndexOnSend"])

@@ -328,7 +328,7 @@ def two_leaders_change_members(system: System, seed: int) -> None:
     """
     cluster = Cluster(seed, SimulationParameters(servers=4, spares=1, faults=STEADY), core=system.raft)
     cluster.advance_time(1000 * MILLISECOND_NS)
-    one, five = cluster.get_current_leader().id, "5"
+    one, five = cluster.get_current_leader().id, "n5"
     rest = cluster.list_other_servers(one, five)
     cluster.partition([one, five], rest)
     _change_members(cluster, one, AddVoter(five, make_placeholder_address(five)))
