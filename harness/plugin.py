@@ -323,17 +323,19 @@ def splitbrain_promise(request: pytest.FixtureRequest) -> PromiseTestRun | Plann
         return PlannedRun(config.stash[_NIGHT], request.param, request)
     if len(items := request.session.items) > 1 and _OVERLAP not in config.stash:
         config.stash[_OVERLAP] = _plan_overlapping_runs(config, items)
+    if (overlap := config.stash.get(_OVERLAP, None)) and request.session.testsfailed:
+        overlap.note_failed_test()
     if (depth := request.param[0]) in main_job.SIMULATED_DEPTHS:
         from splitbrain.harness.suite.depth import SimulatedDepth, explain_missing_seeds
 
         if reason := explain_missing_seeds(config, depth):
             pytest.skip(f"skipped: {reason}")
-        return SimulatedDepth(request.node, depth, config.stash.get(_OVERLAP, None))
+        return SimulatedDepth(request.node, depth, overlap)
     record = _build_record(config, *request.param)
     test = assembly.build_test(record)
     if test.promise is None:
         pytest.skip(f"skipped: {assembly.explain_missing_promise(test)}")
-    return PromiseTestRun(request.node, record, test, config.stash.get(_OVERLAP, None))
+    return PromiseTestRun(request.node, record, test, overlap)
 
 
 def _build_record(config: pytest.Config, workload: str, nemesis: str) -> TestRecord:
@@ -363,7 +365,10 @@ def _plan_overlapping_runs(config: pytest.Config, items: Sequence[Any]) -> Overl
     pool = create_pool(options, len(items), partial(preload_modules, jobs[0]) if jobs else None)
     if pool is None:
         return None
-    runs = OverlappingRuns(pool, jobs, seeds)
+    stops = config.option.maxfail == 1
+    runs = OverlappingRuns(pool, jobs, seeds, stops_at_first_failure=stops)
+    if stops:  # pytest would leave out the tests of runs that have failed at the same time
+        config.option.maxfail = 0
     config.add_cleanup(runs.close)
     return runs
 
@@ -469,7 +474,9 @@ def _format_header_lines(config: pytest.Config) -> list[str]:
     system, world, seed, store_path = options.system, options.world, options.seed, options.store
     if description := get_world_traits(world).description:
         world = f"{world} ({description})"
-    lines = [f"splitbrain: {system} in world {world}, seed {seed}, results in {Path(store_path).resolve()}"]
+    lines = [f"splitbrain: {system} in world {world}, seed {seed}"]
+    if not main_job.is_main_job(options):  # its output must fit a screen, and ends with the store's index
+        lines[0] += f", results in {Path(store_path).resolve()}"
     selected = _list_selected_workloads(options)
     first = _build_test(options, selected[0], options.nemesis)
     without_faults = {name: _build_test(options, name, "none") for name in selected}

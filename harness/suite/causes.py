@@ -23,7 +23,10 @@ from splitbrain.harness.store.signatures import find_own_title, list_keys
 from splitbrain.harness.support.terminal import make_printable, pluralize
 
 Cause = Mapping[str, Any]
-"""The result of `describe_cause`. It is plain data, because pytest-xdist sends it with a test's report."""
+"""The result of `describe_cause`, to which the summary adds the name of its "test".
+
+It is plain data, because pytest-xdist sends it with a test's report.
+"""
 
 _STORY_LINES = 3
 _SETTINGS = re.compile(r" Settings: .*")
@@ -75,16 +78,18 @@ def iter_cause_lines(causes: Sequence[Cause]) -> Iterator[str]:
     for cause in sorted(causes, key=lambda one: one["rank"]):
         groups.setdefault(cause["key"], []).append(cause)
     for number, (best, *others) in enumerate(groups.values()):
-        yield f"FAILED  {best['title']}  ({_describe_runs(best, others)})"
+        yield f"FAILED  {best['title']}  ({_describe_runs(best, others, is_brief=number > 0)})"
         if number == 0:
             yield from (f"  {line}" for line in best["lines"])
             yield f"  Again: {best['again']}"
+            yield f"  Report: {best['report']}"
         else:
             yield from (f"  {line}" for line in best["lines"] if line.startswith(("Seen:", "Where:")))
-        yield f"  Report: {best['report']}"
 
 
-def _describe_runs(best: Cause, others: Sequence[Cause]) -> str:
+def _describe_runs(best: Cause, others: Sequence[Cause], *, is_brief: bool) -> str:
+    if is_brief:  # the list of runs above has their reports
+        return f"in {', '.join(one['test'] for one in (best, *others))}"
     real = sum(one["seed"] is None for one in others)
     if best["seed"] is None:
         return f"in {pluralize(1 + real, 'real run')}"

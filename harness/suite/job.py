@@ -21,6 +21,7 @@ from splitbrain.harness.runner import Run
 from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.store.signatures import DIVERGED
 from splitbrain.harness.suite import main_job
+from splitbrain.harness.suite.first_failure import SessionSupervisor, is_stopped_by_other_test
 from splitbrain.harness.support.import_path import restore_user_pythonpath
 from splitbrain.harness.test import Test
 from splitbrain.harness.workers.pool import Job
@@ -39,6 +40,9 @@ class RunJob(Job[Path]):
     is_brief: bool
     debugs_failure: bool = False
     """Whether a debugger starts where a simulated node fails."""
+    signals: Path | None = None
+    """The directory that the session's workers share."""
+    stops_at_first_failure: bool = False
 
     def run(self, send_update: Callable[[Path], None]) -> None:
         sys.stdout.reconfigure(line_buffering=True)  # type: ignore[union-attr]
@@ -59,7 +63,8 @@ class RunJob(Job[Path]):
     ) -> tuple[Path, Results]:
         """Perform the run in this process."""
         record = self.record
-        supervisor = execution.TestSupervisor(sys.stdout, record.stop_on_violation)
+        supervisor = SessionSupervisor(sys.stdout, record.stop_on_violation, signals=self.signals)
+        supervisor.stops_at_first_failure = self.stops_at_first_failure
         supervisor.is_brief = self.is_brief
         supervisor.notes_overtime = not (self.is_brief and main_job.is_main_job(self.options))
         supervisor.list_standings = gate.list_standings if gate.kept else None
@@ -74,7 +79,7 @@ class RunJob(Job[Path]):
         def review(history: History, results: Results) -> bool:
             if announces and supervisor.ends_at_failure and results.outcome in store.FAILED:
                 supervisor.announce_failure(record.name, results.summary)
-            return gate.review(record, history, results)
+            return gate.review(record, history, results) and not is_stopped_by_other_test(results)
 
         destination = execution.Destination(Path(self.options.store), began, review=review)
         run = Run(record, test, resolve.build_world(self.options))

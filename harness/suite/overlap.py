@@ -9,6 +9,8 @@ Rules
    store's index gets their results.
 4. A worker that stalls makes its run `unknown`.
 5. The main job's seeds have a worker on each core, beside the runs. They go on until those are about to end.
+6. Under `-x`, the first failure cuts off all runs, whichever test pytest has reached. The remaining tests
+   then only report: a run that had failed too fails its test, and one that was cut off skips it.
 """
 
 from __future__ import annotations
@@ -31,6 +33,7 @@ from splitbrain.harness.options import RunOptions, read_options, resolve
 from splitbrain.harness.store import Results
 from splitbrain.harness.store.run_directory import mark_as_latest
 from splitbrain.harness.suite import main_job
+from splitbrain.harness.suite.first_failure import STOPPED, has_failure, signal_failure
 from splitbrain.harness.suite.job import RunJob
 from splitbrain.harness.suite.seeds import ENOUGH, FAILED, SeedJob, TurnResult, iter_turns
 from splitbrain.harness.workers import capacity
@@ -76,12 +79,26 @@ def create_pool(options: RunOptions, runs: int, preload: Callable[[Any], None] |
 class OverlappingRuns:
     """The runs of one session. They start in order, while the session waits for one of them."""
 
-    def __init__(self, pool: LocalPool, jobs: Sequence[RunJob], seeds: SeedJob | None = None) -> None:
+    def __init__(
+        self,
+        pool: LocalPool,
+        jobs: Sequence[RunJob],
+        seeds: SeedJob | None = None,
+        *,
+        stops_at_first_failure: bool = False,
+    ) -> None:
         self._pool, self._group = pool, JobGroup[Any](pool)
-        self._waiting = [*jobs]
         self._ended: list[JobResult[RunJob]] = []
         self._cleanup = ExitStack()
         self._directory = Path(self._cleanup.enter_context(open_guarded_directory()))
+        self._waiting = [
+            msgspec.structs.replace(
+                job, signals=self._directory, stops_at_first_failure=stops_at_first_failure
+            )
+            for job in jobs
+        ]
+        self._stops_at_first_failure = stops_at_first_failure
+        self._has_failed_test = False
         self._outputs: list[TextIO] = []
         self._last_followed: Path | None = None
         self.is_interrupted = False
@@ -96,6 +113,21 @@ class OverlappingRuns:
 
     def _list_running(self, kind: type[SomeJob]) -> list[JobResult[SomeJob]]:
         return [one for one in self._group.running.values() if isinstance(one.job, kind)]
+
+    @property
+    def is_stopped(self) -> bool:
+        """Whether a failure has ended the runs, because of `-x`."""
+        return self._stops_at_first_failure and has_failure(self._directory)
+
+    def note_failed_test(self) -> None:
+        """End the runs if the session has `-x`. A worker signals only a certain failure, and no doubt."""
+        if self._stops_at_first_failure:
+            self._has_failed_test = True
+            signal_failure(self._directory)
+
+    def _note_followed(self, directory: Path | None) -> None:
+        if not self._has_failed_test:
+            self._last_followed = directory
 
     def has_started(self, name: str) -> bool:
         return any(one.job.record.name == name for one in (*self._list_running(RunJob), *self._ended))
@@ -114,14 +146,15 @@ class OverlappingRuns:
         self._show_output_while(lambda: self._is_pending(name), terminal)
         ended = next((one for one in self._ended if one.job.record.name == name), None)
         self._ended = [one for one in self._ended if one is not ended]
-        self._last_followed = ended.updates[-1] if ended and ended.updates else None
+        self._note_followed(ended.updates[-1] if ended and ended.updates else None)
         return self._read_results(ended)
 
     def follow_seeds(self, terminal: TextIO) -> list[TurnResult]:
         """Copy the workers' output to `terminal` until the seeds have ended, and return their results."""
         self._show_output_while(lambda: bool(self._waiting_seeds or self._list_running(SeedJob)), terminal)
         results: list[TurnResult] = [result for one in self._ended_seeds for result in one.updates]
-        self._last_followed = next((one.failed_run for one in results if one.failed_run), None)
+        failed = {one.turn.depth: one.failed_run for one in results if one.failed_run}
+        self._note_followed(next((failed[one] for one in main_job.SIMULATED_DEPTHS if one in failed), None))
         return results
 
     def explain_missing_turns(self, depth: str) -> str | None:
@@ -136,7 +169,9 @@ class OverlappingRuns:
         required = takewhile(lambda turn: turn.is_required, iter_turns([depth], self._seeds.first))
         if taken.issuperset(required):
             return None
-        return "interrupted" if self.is_interrupted else "stopped, because another seed had failed"
+        if self.is_interrupted:
+            return "interrupted"
+        return STOPPED if self.is_stopped else "stopped, because another seed had failed"
 
     def _show_output_while(self, is_pending: Callable[[], bool], terminal: TextIO) -> None:
         console = Console(file=terminal, highlight=False)
@@ -173,7 +208,7 @@ class OverlappingRuns:
                     self._collect()
             finally:
                 self._group.close()
-            if self._ended and self._last_followed:  # as after -x, the session has ended at that run
+            if (self._ended or self.is_stopped) and self._last_followed:  # the session has ended at that run
                 mark_as_latest(self._last_followed)
             self._index_unreported_runs()
 
@@ -189,6 +224,9 @@ class OverlappingRuns:
         return any(job.record.name == name for job in jobs)
 
     def _start_runs(self) -> None:
+        if self.is_stopped:
+            self._waiting = []
+            (self._directory / FAILED).touch()
         while self._waiting_seeds:
             self._start(self._waiting_seeds.pop())
         while self._waiting and len(self._list_running(RunJob)) < self._pool.get_concurrency_limit():
@@ -222,6 +260,8 @@ class OverlappingRuns:
         if self.is_interrupted:
             raise KeyboardInterrupt
         if ended is None or directory is None or not _has_events(directory / "history.jsonl"):
+            if self.is_stopped:
+                pytest.skip(STOPPED)
             return None
         if isinstance(ended.death, Stall):
             from splitbrain.harness.campaigns.night.stalls import read_or_store_results

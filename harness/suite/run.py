@@ -78,6 +78,7 @@ class PromiseTestRun:
         """
         from splitbrain.harness import execution
         from splitbrain.harness.run.recorder import UnwritableHistory
+        from splitbrain.harness.suite.first_failure import STOPPED, is_cut_off, is_stopped_by_other_test
 
         if self._overlap is None or not self._overlap.has_started(self._record.name):
             skip_if_start_has_failed(self._config, self._test)
@@ -93,12 +94,16 @@ class PromiseTestRun:
                 raise
             self._stop_after_started_runs()
             pytest.skip("interrupted before it had a verdict")
+        is_stopped = self._overlap is not None and self._overlap.is_stopped
+        if is_stopped and is_stopped_by_other_test(results):
+            pytest.skip(STOPPED)
         record_outcome(self._properties, self._record.name, directory, results)
         record_start(self._config, self._test, results)
         self._config.stash.setdefault(_REPORTED, []).append((self._record.name, directory, results))
-        if _is_interrupted(results) or (self._overlap is not None and self._overlap.is_interrupted):
+        is_interrupted = _is_interrupted(results) and not (is_stopped and is_cut_off(results))
+        if is_interrupted or (self._overlap is not None and self._overlap.is_interrupted):
             self._stop_after_started_runs()
-        if _is_interrupted(results) and results.outcome not in store.FAILED:
+        if is_interrupted and results.outcome not in store.FAILED:
             pytest.skip("interrupted")  # a part of a run is no pass
         xfail_if_open(results)
         if results.outcome == "allowed":
@@ -138,11 +143,12 @@ class PromiseTestRun:
             if self._overlap is not None and finished is None:
                 sys.stdout.write(f"{self._record.name} had no result in its worker. Repeating it.\n")
             directory, results = finished or self._run_in_store(self._record, self._test, gate)
-            is_stopped = _is_interrupted(results) or bool(self._overlap and self._overlap.is_interrupted)
-            if results.is_open and not is_stopped:
+            is_ending = bool(self._overlap and (self._overlap.is_interrupted or self._overlap.is_stopped))
+            if results.is_open and not (is_ending or _is_interrupted(results)):
                 directory, results = self._look_past_open_failure(directory, results, gate)
-            # After a pass, the session goes on to another run, which updates the index for both.
-            if not (finished and self._overlap and self._overlap.has_runs() and results.outcome == "valid"):
+            # After a pass or under -x, the session goes on to another run, which updates the index for both.
+            can_wait = results.outcome == "valid" or bool(self._overlap and self._overlap.is_stopped)
+            if not (finished and self._overlap and self._overlap.has_runs() and can_wait):
                 index.update_or_print_error(directory.parents[1], sys.stdout)
             return directory, results
 

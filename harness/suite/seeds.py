@@ -36,6 +36,7 @@ from splitbrain.harness.simulation.seeds import (
     run_seed_with_history,
 )
 from splitbrain.harness.simulation.stored_run import build_core_record, store_core_run, store_run
+from splitbrain.harness.suite.first_failure import signal_failure
 from splitbrain.harness.suite.job import RunJob
 from splitbrain.harness.suite.main_job import AGENTS
 from splitbrain.harness.support.secrecy import hide_recent_secrets
@@ -195,9 +196,16 @@ class SeedJob(Job[TurnResult]):
         return TurnResult(turn, turn.depth, result.seed - batch.first, failed_run=directory)
 
     def _announce(self, depth: str, result: SeedResult) -> None:
-        """Print the failure long before its report, and stop the other workers."""
+        """Stop the other seeds, and print the failure if it is the session's first."""
         if self.signals is not None:
             (self.signals / FAILED).touch()
-        line = f"{depth} has failed: seed {result.seed}: {result.symptom or result.failure}"
+        if not signal_failure(self.signals):
+            return
+        line = f"{depth} has failed: seed {result.seed}: {_name_failure(result)}"
         sys.stdout.write(f"{make_printable(hide_recent_secrets(line))}\n")
         sys.stdout.flush()
+
+
+def _name_failure(result: SeedResult) -> str | None:
+    """Return a failure's name without its outcome. A core's key ends with the name of the rule."""
+    return result.symptom or (result.key.partition(":")[2] if result.key else result.failure)

@@ -100,7 +100,8 @@ def write_summary(terminal: Any, exit_code: int) -> None:
     for name, reason in skipped:
         terminal.write_line(f"{name:<{width}}  {reason}", yellow=True)
     if is_condensed:
-        for line in iter_cause_lines([brief["cause"] for brief in briefs if brief.get("cause")]):
+        causes = [{**brief["cause"], "test": run[0]} for run, brief in ordered if brief.get("cause")]
+        for line in iter_cause_lines(causes):
             terminal.write_line(line, red=line.startswith("FAILED"), bold=line.startswith("FAILED"))
     for notice in dict.fromkeys(value for name, value in properties if name == FALLBACK):
         terminal.write_line(notice, yellow=True, bold=True)

@@ -89,7 +89,8 @@ def test_a_failed_seed_is_printed_once_with_its_place_and_is_repeated_by_lf(tmp_
 def test_a_core_that_fails_names_its_line_and_its_own_command(tmp_path):
     done = sessions.run(f"{SUITE}::test_promise[raft-core-partition]", *BROKEN[1:], cwd=tmp_path)
     assert done.returncode == 1, done.stdout
-    assert re.search(r"Before: .* at impl/.*\.py:\d+ in ", done.stdout)
+    assert re.search(r"Before: n\d .* at impl/.*\.py:\d+ in ", done.stdout)
+    assert re.search(r"^raft-core has failed: seed \d+: [A-Z][\w -]+$", done.stdout, re.MULTILINE)
     assert re.search(r"Again: python -m \S+ raft \d+ --fault=cut --bug=\w+ --pdb", done.stdout)
 
 
@@ -118,11 +119,12 @@ def test_runs_with_one_key_are_counted_together_behind_the_simulated_one():
             "lines": lines,
             "again": name,
             "report": name,
+            "test": name,
         }
 
     causes = [build_cause("loss", None, "a"), build_cause("stale", None, "b"), build_cause("loss", 7, "c")]
     assert [*iter_cause_lines([*causes, build_cause("loss", None, "d")])] == [
         "FAILED  loss  (simulated, seed 7; also in 2 real runs)",
         *("  Expected: c", "  Seen: c", "  Again: c", "  Report: c"),
-        *("FAILED  stale  (in 1 real run)", "  Seen: b", "  Report: b"),
+        *("FAILED  stale  (in b)", "  Seen: b"),
     ]

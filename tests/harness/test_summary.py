@@ -51,6 +51,11 @@ def test_the_main_job_prints_at_most_25_lines(options, tmp_path, request):
     assert len(re.findall(r"^  \d+ faults?\b.* operations in \d+ s\.$", output, re.M)) == 5
 
 
+def test_the_header_of_the_main_job_fits_one_row(tmp_path, real_processes):
+    output = run(tmp_path, "--nemesis=partition", f"--seed={2**32 - 1}", "--collect-only")
+    assert count_rows(re.findall(r"^splitbrain: proconsul in world netns .*", output, re.M)) == 1
+
+
 def test_details_need_the_flag_but_a_warning_does_not_and_junit_has_all(tmp_path):
     options = ("--workload=gossip", "--nemesis=none", "--time-limit=3", "--nodes=3", *SIMULATED)
     brief = run(tmp_path, *options, "--junitxml=junit.xml")
