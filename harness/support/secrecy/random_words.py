@@ -32,7 +32,8 @@ _NOT_RANDOM = re.compile(r"0x[\da-f]{1,16}\b|\d{8}T\d{6}Z?|[$@](?:0x)?[\da-f]{1,
 """An address in memory, a time, the end of a Java object's name, and a node's name."""
 _PUBLIC_LABEL = re.compile(
     r"""(?:(?<![a-z])(?:node|member|peer|server|replica|leader|master|voter|candidate|broker|cluster|container
-        |commit|revision|build)s?(?:[ _.-]?(?:uu)?id)?|sha256|@sha\d+)\\?["']?[ ]?[=: ][ ]?\\?["']?\Z""",
+        |commit|revision|build)s?(?:[ _.-]?(?:uu)?id)?|(?<![a-z])(?:leader[ ](?:is|was)|vote[sd]?[ ]for)
+        |sha256|@sha\d+)\\?["']?[ ]?[=: ][ ]?\\?["']?\Z""",
     re.IGNORECASE | re.VERBOSE,
 )
 _LABEL_LENGTH_MAX = 30

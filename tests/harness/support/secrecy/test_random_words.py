@@ -64,6 +64,8 @@ def test_the_rules_of_system_files_hold_for_calls_and_logs(text):
     [
         "8e9e05c52164694d became leader at term 2",
         'node_id="7c03e1d2-9b4a-4f6e-8a1c-2d5f7b9e0a3c" joined',
+        "leader is 7c03e1d2-9b4a-4f6e-8a1c-2d5f7b9e0a3c: term 5",
+        "votes for 7c03e1d2-9b4a-4f6e-8a1c-2d5f7b9e0a3c: term 5",
         "Node 07c37dfeb235213a872192d90877d0cd55635b91 is failing",
         "GET /get?key=order-17 and ?key=k1",
         "at org.apache.zookeeper.server.quorum.QuorumPeerMain.initializeAndRun(QuorumPeerMain.java:137)",
