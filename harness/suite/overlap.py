@@ -9,6 +9,7 @@ Rules
    store's index gets their results.
 4. A worker that stalls makes its run `unknown`.
 5. The main job's seeds have a worker on each core, beside the runs. They go on until those are about to end.
+   The runs start after the first seeds, which find most mistakes, and sooner if they have the cores alone.
 6. Under `-x`, the first failure cuts off all runs, whichever test pytest has reached. The remaining tests
    then only report: a run that had failed too fails its test, and one that was cut off skips it.
 """
@@ -43,6 +44,8 @@ from splitbrain.harness.worlds.catalogue import get_world_traits
 from splitbrain.harness.worlds.guarded import open_guarded_directory
 
 _POLL_SECONDS = 0.1
+_TURNS_BEFORE_RUNS = 8
+"""Half of the required turns. The others fill the time in which the runs wait for elections."""
 _MAIN_JOB_RUNS_PER_CORE = 3
 """One of its runs takes whatever processor time is left, so the measured load would admit no other."""
 
@@ -229,9 +232,16 @@ class OverlappingRuns:
             (self._directory / FAILED).touch()
         while self._waiting_seeds:
             self._start(self._waiting_seeds.pop())
+        if self._do_seeds_go_first():
+            return
         while self._waiting and len(self._list_running(RunJob)) < self._pool.get_concurrency_limit():
             with suppress(OSError):  # the session then performs the run itself
                 self._start(self._waiting.pop(0))
+
+    def _do_seeds_go_first(self) -> bool:
+        running = self._list_running(SeedJob)
+        turns = sum(len(one.updates) for one in (*running, *self._ended_seeds))
+        return bool(running) and turns < _TURNS_BEFORE_RUNS
 
     def _start(self, job: RunJob | SeedJob) -> None:
         output = self._directory / str(len(self._outputs))
