@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import sys
 import sysconfig
@@ -19,6 +20,9 @@ from splitbrain.harness.registry import get_default_nodes
 
 GIVEN = "splitbrain_given"
 """The attribute that holds the run options as words, before a world or a system file's options were added."""
+
+_KEYWORD_OPTION = re.compile(r"-(?P<flags>[lqsvx]*)k(?P<expression>.*)", re.DOTALL)
+_PROMISE_TEST_ID = re.compile(r"(?<=test_promises\.py)::test_promise\[.*\]$")
 
 
 def build_rerun_command(spec: Spec, prefix: Sequence[str] | None = None) -> list[str]:
@@ -83,6 +87,7 @@ def reconstruct_pytest_command(arguments: Sequence[str], *, load_plugin: bool) -
     With `load_plugin`, add `-p splitbrain.harness.plugin`, so that the caller can append splitbrain options
     to the result.
     """
+    arguments = _remove_selection_by_name(arguments)
     ours = build_isolated_pytest_arguments()
     if list(arguments[: len(ours)]) == ours:
         return [*build_splitbrain_test_argv(), *build_parser().parse_known_args(arguments[len(ours) :])[1]]
@@ -92,6 +97,22 @@ def reconstruct_pytest_command(arguments: Sequence[str], *, load_plugin: bool) -
         *plugin,
         *build_parser().parse_known_args(arguments)[1],
     ]
+
+
+def _remove_selection_by_name(arguments: Sequence[str]) -> list[str]:
+    """Remove `-k`, and the ID of a test of the suite. A run's own options give its test another name."""
+    kept = []
+    words = iter(arguments)
+    for word in words:
+        option = _KEYWORD_OPTION.fullmatch(word)
+        if option is None:
+            kept.append(_PROMISE_TEST_ID.sub("", word))
+            continue
+        if option["flags"]:
+            kept.append(f"-{option['flags']}")
+        if not option["expression"]:
+            next(words, None)
+    return kept
 
 
 def build_pytest_argv() -> list[str]:

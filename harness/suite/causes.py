@@ -7,6 +7,7 @@ no evidence connects them.
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -17,8 +18,10 @@ from splitbrain.harness.options.stored import suggest_trust_flag
 from splitbrain.harness.reading.report.place import format_place
 from splitbrain.harness.reading.report.story import read_story
 from splitbrain.harness.records.failure_kinds import format_title
-from splitbrain.harness.store import Results
+from splitbrain.harness.records.spec import CORE_WORKLOADS
+from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.store.commands import format_short_command, shorten_path
+from splitbrain.harness.store.run_directory import explain_absent_history
 from splitbrain.harness.store.signatures import find_own_title, list_keys
 from splitbrain.harness.support.terminal import make_printable, pluralize
 
@@ -42,6 +45,9 @@ def describe_cause(directory: Path, results: Results) -> Cause | None:
         story = read_story(directory, keys[0] if results.standings else "")
         lines = story.format_lines(_STORY_LINES) if story else [f"Seen: {results.summary}"]
         lines = [_SETTINGS.sub("", line) for line in lines]  # the command has them
+        if record.workload in CORE_WORKLOADS:
+            lines = _remove_replay_command(lines, record)
+        lines += story.logged_error_lines if story else []
         place = format_place(story.place, is_brief=True) if story else []
         if story and story.errors and not place:
             place = _quote_traceback(story.errors[0].excerpt)
@@ -61,6 +67,12 @@ def describe_cause(directory: Path, results: Results) -> Cause | None:
             "report": make_printable(shorten_path(directory / "report.html")),
         }
     return None
+
+
+def _remove_replay_command(lines: Sequence[str], record: TestRecord) -> list[str]:
+    """Remove a core's command from the lines of its story, because `Again:` has it."""
+    advice = f"; replay it with {shlex.join(record.command)}"
+    return [line.removesuffix(advice) for line in lines if line != explain_absent_history(record)]
 
 
 def _quote_traceback(excerpt: str) -> list[str]:

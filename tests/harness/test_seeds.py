@@ -92,6 +92,11 @@ def test_a_core_that_fails_names_its_line_and_its_own_command(tmp_path):
     assert re.search(r"Before: n\d .* at impl/.*\.py:\d+ in ", done.stdout)
     assert re.search(r"^raft-core has failed: seed \d+: [A-Z][\w -]+$", done.stdout, re.MULTILINE)
     assert re.search(r"Again: python -m \S+ raft \d+ --fault=cut --bug=\w+ --pdb", done.stdout)
+    assert done.stdout.count("splitbrain.impl.bugs.search") == 1, done.stdout
+    page = (tmp_path / "store" / "latest" / "report.html").read_text()
+    assert "<dt>Workload</dt><dd>raft-core</dd>" in page
+    for borrowed in ("<h2>Cluster</h2>", "<dt>Nodes</dt>", "<dt>Operations</dt>", "fault plan</summary>"):
+        assert borrowed not in page
 
 
 def test_a_core_that_passes_counts_its_seeds(tmp_path):

@@ -54,6 +54,8 @@ class Card:
     runs: Sequence[RunSummary] = ()
     origin: str = ""
     """Which run showed the failure. Only the cards of the first screen have it."""
+    key_fault: str = ""
+    """The one fault that the first screen shows."""
 
 
 def build_sections(view: NightView) -> dict[str, list[Card]]:
@@ -137,6 +139,7 @@ def _build_failure_card(view: NightView, failure: ListedFailure) -> Card:
         commands,
         failure.runs,
         origin if failure.status != "open" else "",
+        failure.main.read_key_fault(root, may_be_slow=view.has_ended),
     )
 
 
@@ -212,7 +215,7 @@ def _build_wait_card(view: NightView, wait: EndedWait) -> Card:
 
 
 def _build_doubt_card(view: NightView, bug: Bug) -> Card:
-    others = "; ".join(words.list_other_symptoms(bug))
+    others = "; ".join(reason.removesuffix(".") for reason in words.list_other_symptoms(bug))
     title = words.format_bug_title(bug)
     if title in bug.evidence and len(title) > _TITLE_LENGTH_MAX:
         title = f"{title[:_TITLE_LENGTH_MAX].rstrip()}…"
@@ -220,7 +223,7 @@ def _build_doubt_card(view: NightView, bug: Bug) -> Card:
         _add_system(view, title, bug.system),
         OUTCOME_NAMES[bug.last.outcome],
         [bug.evidence] if bug.evidence and bug.evidence != title else [],
-        [others and f"Other failures: {others}."],
+        [others and f"Other reasons for the missing verdict: {others}."],
         commands=[*suggest_reruns(view.store.root, bug.runs)],
         runs=bug.runs,
     )
@@ -241,6 +244,7 @@ def _build_absent_card(view: NightView, bug: Bug, badge: str, *, is_recent: bool
         commands=[*suggest_reruns(root, runs)] if bug.status != "fixed" else (),
         runs=runs,
         origin=_name_runs(runs) if is_recent else "",
+        key_fault=last.read_key_fault(root, may_be_slow=False) if is_recent else "",
     )
 
 

@@ -44,6 +44,9 @@ class Sighting:
         lines = read_short_story(root / self.run, self.key, may_be_slow=may_be_slow).lines
         return lines or [*filter(None, [self.evidence])]
 
+    def read_key_fault(self, root: Path, *, may_be_slow: bool) -> str:
+        return read_short_story(root / self.run, self.key, may_be_slow=may_be_slow).key_fault
+
     def fit_title(self, root: Path) -> Sighting:
         """Return the sighting with a title that fits its run's evidence."""
         own = read_own_title(root / self.run, self.key)

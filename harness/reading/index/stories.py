@@ -10,6 +10,7 @@ from typing import NamedTuple
 from splitbrain.harness.store import StoreError, read_results, repeats
 from splitbrain.harness.store.secret_index import load_secrets
 from splitbrain.harness.store.signatures import find_own_title
+from splitbrain.harness.support.terminal import make_printable
 
 _LINES_MAX = 7
 _QUICK_HISTORY_BYTES = 32 << 20
@@ -20,6 +21,8 @@ class ShortStory(NamedTuple):
     lines: list[str]
     """The promise, the faults and the proof as the terminal has them. Empty if they were not read."""
     has_two_leaders: bool = False
+    key_fault: str = ""
+    """The line of the most relevant fault, which need not be the earliest."""
 
 
 def read_short_story(directory: Path, key: str, *, may_be_slow: bool) -> ShortStory:
@@ -53,4 +56,5 @@ def _read_story(directory: Path, key: str, changed_ns: int) -> ShortStory:
     if (story := read_story(directory, key)) is None:
         return ShortStory([])
     lines = [line.strip() for line in story.format_lines_and_remedies(_LINES_MAX)]
-    return ShortStory(lines, bool(story.two_leaders))
+    key_faults = (make_printable(f"Fault: {step}") for step in story.steps if step.rank == 0)
+    return ShortStory(lines, bool(story.two_leaders), next(key_faults, ""))

@@ -1,9 +1,9 @@
-"""Judges a history that ends early, because a hunt's budget has run out. Such a run never passes.
+"""Judges a history that ends early, by a hunt's budget or by pytest's `-x`. Such a run never passes.
 
 A wrong response stays a failure. What is only missing or late is in doubt, because the rest of the run might
 have shown it. So is a kind of violation that splitbrain does not know, whose checker may need final reads.
 An outage that had already outlasted its deadline stays a failure. So does everything in a history with a
-control: that only begins after a whole run, so the budget has ended the control.
+control: that only begins after a whole run, so only the control was cut off.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ def doubt_if_cut_off(verdict: Verdict, problems: Sequence[ProblemRecord], histor
         kinds = {kind for kind in seen if _is_wrong_response(verdict.checker, kind)}
         if definite := causes.keep_evidence(verdict, kinds | causes.UNTIMED_KINDS):
             return definite
-    return causes.doubt(verdict, CUT_OFF, "This proves nothing, because the budget ended the run early.")
+    return causes.doubt(verdict, CUT_OFF, "This proves nothing, because the run was cut off before its end.")
 
 
 def _is_wrong_response(checker: str, kind: str) -> bool:

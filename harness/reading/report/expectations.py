@@ -71,6 +71,8 @@ def describe_expectation(test: TestRecord | None, results: Results, rule: str = 
         return "After the last fault has ended, all replicas come to hold the same data."
     if list_keys(results) == ["locks:lock-is-not-free"]:
         return "A lock that its holder has abandoned becomes free again."
+    if list_keys(results) == ["sessions:version-numbers"]:
+        return "Each write takes effect once, and gets a version number of its own."
     if broken == {"harm"}:
         return "Faults cause no lasting latency, busy loop or leak, and a node exits on its stop signal."
     if broken == {"assertions"}:

@@ -248,4 +248,6 @@ def _describe_last_line(log: Log, until: float) -> str:
     if not telling or any(position == telling[-1] + 1 for position, _ in log.gaps):
         return ""
     line = quote(log.lines[telling[-1]].strip())
+    if (logged_at := log.times[telling[-1]]) is not None and logged_at >= 0:
+        return f"last logged {line} at {logged_at:.1f} s of the run"  # the log's clock has another origin
     return f"last logged {line}" if timed or math.isinf(until) else f"has a log that ends with {line}"

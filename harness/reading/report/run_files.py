@@ -25,6 +25,7 @@ from splitbrain.harness.history.op import InvalidEventLine, decode_lines
 from splitbrain.harness.records import node_files
 from splitbrain.harness.records.failure_kinds import get_kind
 from splitbrain.harness.records.leadership import LeadershipRecord
+from splitbrain.harness.records.spec import CORE_WORKLOADS
 from splitbrain.harness.store import (
     FAILED,
     Results,
@@ -144,6 +145,11 @@ class StoredRun:
         """Return what a report says in place of the faults, if the run has no history."""
         unreadable = "The faults are unknown, because the history cannot be read."
         return explain_absent_history(self.test) or unreadable
+
+    @property
+    def is_of_core(self) -> bool:
+        """Whether a core's own simulator made the run. Its record has borrowed nodes, reads and faults."""
+        return self.test is not None and self.test.workload in CORE_WORKLOADS
 
     @property
     def name(self) -> str:

@@ -27,7 +27,7 @@ from splitbrain.harness.store.coverage import collect_passing_findings, list_unt
 from splitbrain.harness.store.fallback import format_fallback_notices
 from splitbrain.harness.store.paths import LOGS
 from splitbrain.harness.store.public_files import PublicFiles
-from splitbrain.harness.store.signatures import list_symptom_keys
+from splitbrain.harness.store.signatures import list_keys, list_symptom_keys
 from splitbrain.harness.verdict import Evidence
 
 if TYPE_CHECKING:
@@ -109,6 +109,7 @@ def _render(analysis: Analysis, *, has_issue: bool, has_logs: bool) -> str:
         failure_keys=list_symptom_keys(run.results) if run.results else [],
         story=analysis.story,
         has_issue=has_issue,
+        has_other_issues=run.results is not None and len(list_keys(run.results)) > 1,
         standings=[(kept, format_title(kept.key)) for kept in run.results.standings] if run.results else [],
         word=word,
         tone=tone,

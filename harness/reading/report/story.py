@@ -47,6 +47,7 @@ TERMINAL_LINES_MAX = 10
 _LINE_LENGTH_MAX = 400
 _REPORT_SECONDS_MAX = 2.0
 _EARLIER_CALLS_MAX = 3
+_OTHER_ERRORS_MAX = 2
 _ID_LENGTH_MIN = 12
 """A shorter ID of a node may occur in a message by chance."""
 
@@ -95,6 +96,12 @@ class Story:
     """When two nodes led at once, if they did."""
     place: ViolationPlace | None = None
     """Where a simulated node has broken an invariant."""
+    other_errors: Sequence[LoggedError] = ()
+    """The logged errors that did not decide the outcome. One of them may still be the cause."""
+
+    @property
+    def logged_error_lines(self) -> list[str]:
+        return [f"Logged: {one.name}, {one.occurrences}." for one in self.other_errors]
 
     @property
     def place_lines(self) -> list[str]:
@@ -221,7 +228,9 @@ def _build_story(account: RunAccount, logs: Sequence[Log], main: Explanation | N
     elif finding.evidence is None:
         proof = [why, finding.text]
     else:
-        is_reason_first = finding.has_short_reason or results.outcome == "no liveness"
+        # An operation alone, such as a read, does not say what is wrong with it.
+        fits_line = 0 < len(finding.reason) <= _LINE_LENGTH_MAX - len("Seen: ")
+        is_reason_first = fits_line or results.outcome == "no liveness"
         proof = [finding.reason, finding.text] if is_reason_first else [finding.text, finding.reason]
         if (advice := str(finding.evidence.details.get(ADVICE, ""))) in proof[0]:
             proof[1] = proof[1].replace(advice, "").strip()
@@ -257,6 +266,7 @@ def _build_story(account: RunAccount, logs: Sequence[Log], main: Explanation | N
         else {step.node for step in list_script_steps(run)},
         describe_overlaps(account.leaders),
         run.place,
+        run.results.log_findings[:_OTHER_ERRORS_MAX],
     )
 
 

@@ -131,6 +131,14 @@ def test_only_what_is_missing_is_doubted(checker, kind, outcome):
     assert judge_run(History([]), verdicts, []).outcome == "invalid"
 
 
+def test_a_doubt_blames_no_budget_because_pytest_cuts_off_runs_too():
+    evidence = [Evidence(summary="", operations=[], kind="lost")]
+    verdicts = [Verdict(checker="delivery", valid="invalid", summary="", evidence=evidence)]
+    problem = store.ProblemRecord(kind="interrupted", message="pytest's -x ended the run", code=CUT_OFF)
+    [verdict] = judge_run(History([]), verdicts, [problem]).verdicts
+    assert "the run was cut off" in verdict.summary and "budget" not in verdict.summary
+
+
 def test_a_loss_that_the_final_reads_have_shown_stays_a_failure():
     evidence = [Evidence(summary="", operations=[], kind="lost")]
     verdicts = [Verdict(checker="delivery", valid="invalid", summary="", evidence=evidence)]

@@ -13,6 +13,7 @@ from splitbrain.harness.cli import main
 from splitbrain.harness.reading import index
 from splitbrain.harness.store import ProblemRecord
 from splitbrain.harness.support.waiting import Polls
+from splitbrain.harness.verdict import Verdict
 from tests.support.commands import SPLITBRAIN, build_environment
 from tests.support.recount import to_text
 from tests.support.serving import served
@@ -106,3 +107,19 @@ def test_the_index_follows_a_night_while_it_runs(tmp_path):
                 break
     assert any("The plan is running: 1 done" in text for text in seen)
     assert "The plan is done: 2 done" in seen[-1] and "All 2 runs were valid" in seen[-1]
+
+
+def test_a_run_that_was_cut_off_has_neither_failures_nor_a_deleted_report(nights):
+    directory = nights.run(("set", "none", ""), "1.0", 0)
+    (directory / "report.html").unlink(missing_ok=True)
+    results = store.read_results(directory)
+    results.outcome = "unknown"
+    results.problems = [
+        ProblemRecord(kind="interrupted", message="pytest's -x ended the run", code="cut-off")
+    ]
+    results.verdicts = [Verdict(checker="replicas", valid="unknown", summary="The run ended too early.")]
+    store.write(directory / "verdicts.json", results)
+    text = to_text(index.update(nights.root).read_text())
+    assert "Other reasons for the missing verdict: replicas: The run ended too early." in text
+    assert "too early.." not in text
+    assert "it has no report" in text

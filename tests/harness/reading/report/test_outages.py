@@ -331,3 +331,10 @@ def test_a_final_check_is_not_taken_for_the_return_of_the_service(application):
     for text in application.tell(ServiceOverTime(5)):
         assert "(280 were sent from 2.0 s to 30.0 s)" in text
         assert "Only a final check succeeded, at 31.0 s, after the last request." in text
+
+
+def test_a_quoted_line_has_its_time_in_the_run(application):
+    application.run.logs["worker"] = "2026-11-24T10:00:04.200+01:00 lost redis\n"  # the run began at 10:00:03
+    application.send()
+    application.check(lambda at: at < 2)
+    assert "lost redis` at 1.2 s of the run." in application.tell(FinalChecks())[1]

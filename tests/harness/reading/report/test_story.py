@@ -10,10 +10,14 @@ from markdown_it import MarkdownIt
 
 from splitbrain.checkers.catalogue import build_checker_by_name
 from splitbrain.checkers.invariant import FinalChecks
+from splitbrain.checkers.versions.sessions import Sessions
 from splitbrain.harness import store
 from splitbrain.harness.errors import ErrorCode
+from splitbrain.harness.history import History
 from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.reading import report
+from splitbrain.harness.reading.index.stories import read_short_story
+from splitbrain.harness.reading.judge.judgement import judge_run
 from splitbrain.harness.reading.report import run_files
 from splitbrain.harness.reading.report.expectations import describe_load
 from splitbrain.harness.reading.report.fault_spans import FaultSpan
@@ -25,8 +29,10 @@ from splitbrain.harness.reading.report.story import _describe_transaction, analy
 from splitbrain.harness.records.standings import Standing
 from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.store import calls, repeats
-from splitbrain.harness.store.signatures import choose_title
+from splitbrain.harness.store.signatures import choose_title, list_symptom_keys
+from splitbrain.harness.suite.causes import describe_cause
 from splitbrain.harness.suite.run import explain_failure
+from splitbrain.harness.verdict import Evidence, Verdict
 from tests.harness.reading.report.stories import Story
 from tests.support.pages import text_of
 
@@ -339,3 +345,46 @@ def test_the_page_says_when_its_command_needs_trust(lost, settings, is_advised):
     text = text_of(report.write(lost.directory))
     assert "--again=" in text
     assert text.count("--trust") == text.count("add --trust)") == is_advised
+
+
+@pytest.mark.parametrize(("valid", "has_other_issues"), [("invalid", True), ("allowed", False)])
+def test_the_page_names_other_issues_only_if_they_are_written(lost, valid, has_other_issues):
+    results = check(lost).run.results
+    evidence = [Evidence(summary="a stale read", operations=[], kind="stale-read")]
+    stale = Verdict(checker="linearizable", valid=valid, summary="stale", evidence=evidence)
+    results = judge_run(History([]), [*results.verdicts, stale], [])
+    assert len(list_symptom_keys(results)) == 2
+    store.write(lost.directory / "verdicts.json", results)
+    page = report.write(lost.directory).read_text()
+    assert (lost.directory / "issues").exists() == has_other_issues
+    assert ("Any other failure has its own" in page) == has_other_issues
+
+
+def test_an_error_that_a_node_survived_is_on_the_first_screen_and_in_the_terminal(lost):
+    results = check(lost).run.results
+    error = LoggedError(kind="exception", name="KeyError in close", message="n4", node="n3", line=29)
+    results.log_findings = [error]
+    store.write(lost.directory / "verdicts.json", results)
+    assert (
+        "Logged: KeyError in close, at nodes/n3/log:29." in describe_cause(lost.directory, results)["lines"]
+    )
+    page = report.write(lost.directory).read_text()
+    assert "<h2>Logged</h2><p><code>KeyError in close</code>, at nodes/n3/log:29." in page
+
+
+def test_the_index_begins_with_the_most_relevant_fault_and_not_the_earliest(lost):
+    check(lost)
+    short = read_short_story(lost.directory, "lost-write", may_be_slow=True)
+    earliest = next(line for line in short.lines if line.startswith("Fault: "))
+    assert "lost power" in short.key_fault and "lost power" not in earliest
+
+
+def test_a_write_with_two_versions_is_told_with_its_own_promise_and_both_versions(synthetic, tmp_path):
+    run = Story(synthetic(10, 3, members=False), tmp_path)
+    run.call(15.1, "n2", "write", 204, key="s2", version=242)
+    run.call(15.2, "n2", "read", None, 204, key="s2", version=211)
+    run.call(18.9, "n2", "read", None, 204, key="s2", version=242)
+    run.explain(Sessions())
+    expected, _, seen = read_terminal_lines(tmp_path, 3)
+    assert expected.startswith("Expected: Each write takes effect once")
+    assert seen.startswith("Seen: ") and "211" in seen and "242" in seen
