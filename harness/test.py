@@ -659,10 +659,19 @@ class Test:
         return promised or (Promise(claim) if (claim := self.workload.claim) else None)
 
     @property
+    def has_aftermath(self) -> bool:
+        """Whether clients must go on after the main phase, to see what its faults have done.
+
+        False in a real run without faults. A seed and a scenario always have that time, so that they repeat.
+        """
+        return self.nemesis.name != "none" or self.is_simulated or self.script is not None
+
+    @property
     def seconds_after_heal(self) -> float:
         """How long clients keep running after the last heal. They must outlast the window of a failover."""
         own = self.workload.get_seconds_to_run_after_heal(self)
-        if not any(one.after == "failover" for one in (self.promise.unless if self.promise else ())):
+        has_window = any(one.after == "failover" for one in (self.promise.unless if self.promise else ()))
+        if not (has_window and self.has_aftermath):
             return own
         return self.system.get_fault_duration_seconds(self.options) + max(own, 2.0)
 

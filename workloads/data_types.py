@@ -34,7 +34,7 @@ class CollectionWorkload(Workload):
     models = frozenset({"linearizable"})
 
     def get_seconds_to_run_after_heal(self, test: Test) -> float:
-        return 2.0
+        return 2.0 if test.has_aftermath else 0.0
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return CollectionClient(await test.open_system_client(cluster, node, "apply_to_collection"))

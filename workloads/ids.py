@@ -44,7 +44,7 @@ class UniqueIdsWorkload(Workload):
 
     def get_seconds_to_run_after_heal(self, test: Test) -> float:
         # Long enough to see duplicates of the IDs that were generated during the last fault.
-        return 2.0
+        return 2.0 if test.has_aftermath else 0.0
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return IdClient(await test.open_system_client(cluster, node, "generate_unique_id"))

@@ -138,7 +138,7 @@ class Register(Workload):
 
     def get_seconds_to_run_after_heal(self, test: Test) -> float:
         # Long enough to read what was written during the last fault.
-        return 2.0
+        return 2.0 if test.has_aftermath else 0.0
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return RegisterClient(await test.open_system_client(cluster, node, "read", "write"))

@@ -24,6 +24,7 @@ from splitbrain.harness.systems.memory.adapter import Memory as MemorySystem
 from splitbrain.harness.test import Environment, Package, Script
 from splitbrain.harness.worlds import Cluster, Exit, InjectionError, SetupError
 from splitbrain.harness.worlds.sim.loop import SimulatedLoop
+from splitbrain.workloads.register import Register
 
 if TYPE_CHECKING:
     from tests.harness.conftest import Bench
@@ -721,3 +722,14 @@ def test_an_info_records_what_the_client_had_received(bench):
     _, history = bench.drive()
     values = [op.value for op in history.ops if op.type == "info" and op.error == "no acknowledgement"]
     assert values and all(value == {"received": 0} for value in values)
+
+
+@pytest.mark.parametrize(
+    ("faults", "is_simulated", "seconds"), [("none", False, 0), ("none", True, 2), ("kill", False, 2)]
+)
+def test_only_a_real_run_without_faults_skips_the_time_after_the_heal(
+    bench: Bench, faults: str, is_simulated: bool, seconds: float
+) -> None:
+    bench.damage(faults)
+    bench.change(workload=Register(), is_simulated=is_simulated)
+    assert bench.test.seconds_after_heal == seconds
