@@ -84,9 +84,7 @@ def _dispatch_for_bisection(arguments: Sequence[str] | None) -> int:
 def _dispatch(arguments: Sequence[str] | None) -> int:
     words = list(sys.argv[1:] if arguments is None else arguments)
     if words[:1] == ["test"] and not {"-h", "--help"} & set(words):
-        from splitbrain.harness.cli.pytest_session import run_test_command
-
-        return run_test_command(words[1:])
+        return _run_test_command(words[1:], is_own_process=arguments is None)
     if words[:1] in (["night"], ["hunt"]):
         from splitbrain.harness.campaigns.night.start import announce_night
 
@@ -99,6 +97,15 @@ def _dispatch(arguments: Sequence[str] | None) -> int:
     with machine_output.collect_document(getattr(options, "json", False)) as options.document:
         options.document["exit_code"] = code = _run_command(words[0], options)
     return code
+
+
+def _run_test_command(words: Sequence[str], *, is_own_process: bool) -> int:
+    from splitbrain.harness.cli._preloading import preload_for_runs
+
+    with preload_for_runs(words) if is_own_process else nullcontext():
+        from splitbrain.harness.cli.pytest_session import run_test_command
+
+        return run_test_command(words)
 
 
 def _apply_limits(options: argparse.Namespace) -> AbstractContextManager[None]:

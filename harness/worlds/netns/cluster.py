@@ -340,6 +340,8 @@ def _detect_features() -> _SupportedFeatures:
     if problem := remedies.explain_missing_linux("the netns world"):
         return _SupportedFeatures(problem)
     timeout = limits.get_setup_timeout(_PROBE_SECONDS)
+    if _hub_server is not None and (features := _hub_server.probe(timeout)):
+        return _SupportedFeatures(None, *features)
     try:
         probe = subprocess.run(
             _build_hub_command("probe"),

@@ -132,7 +132,7 @@ def main() -> None:
     the process only reports which features this machine supports.
     """
     if sys.argv[1:] == ["probe"]:
-        _report_supported_features()
+        report_supported_features()
     control = socket.socket(fileno=int(sys.argv[1]))
     request = json.loads(control.recv(init.MESSAGE_BYTES_MAX))
     boot_and_serve(control, request["parent"], request["nodes"], request["hosts"])
@@ -151,7 +151,7 @@ def boot_and_serve(control: socket.socket, parent: int, nodes: Sequence[NodeSpec
     hub.serve(control)
 
 
-def _report_supported_features() -> NoReturn:
+def report_supported_features() -> NoReturn:
     """Print which features of the `netns` world work on this machine, and exit.
 
     The test creates two nodes and cuts a link. If that fails, the output is the reason. Otherwise it is a
@@ -189,8 +189,8 @@ def _report_supported_features() -> NoReturn:
             reset.explain_why_unavailable(),
             syscalls.explain_why_unavailable(),
         ]
-    print(json.dumps(found))  # noqa: T201
-    sys.exit(0)
+    print(json.dumps(found), flush=True)  # noqa: T201
+    os._exit(0)  # finalizing the interpreter would take longer than the probe
 
 
 def create_nodes_and_hub(parent: int, nodes: Sequence[NodeSpec], hosts: str | None = None) -> Hub:

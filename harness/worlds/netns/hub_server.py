@@ -1,4 +1,4 @@
-"""Forks hubs from a process that has imported what they need, for a pool that opens many short clusters.
+"""Forks hubs from a process that has imported what they need, for a pool's clusters or those of a command.
 
 A new interpreter spends half a processor second on those imports, which is a third of a crash image's check.
 The hubs get the environment that the server had at its start.
@@ -6,6 +6,7 @@ The hubs get the environment that the server had at its start.
 A request has only file descriptors: a socket for the response, the hub's log, and the control sockets of the
 hub and its nodes. The hub responds with its id and a pidfd. It exits when its control socket closes. The
 server exits when the process that started it and all forks of that are gone, which kills any remaining hub.
+A request without control sockets starts the world's probe, whose report goes to the log.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ import subprocess
 import sys
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from typing import Any
 
 from splitbrain.harness.worlds import linux
 
@@ -79,20 +81,46 @@ class HubServer:
             pid, pidfds, _, _ = socket.recv_fds(response, 32, 1)
         return ForkedHub(int(pid), pidfds[0]) if pidfds else None
 
+    def probe(self, timeout: float) -> list[Any] | None:
+        """Return the list that the world's probe reports, or None after any failure."""
+        try:
+            features: list[Any] = json.loads(self._read_probe_line(timeout))
+        except (OSError, ValueError):
+            return None
+        return features
+
+    def _read_probe_line(self, timeout: float) -> bytes:
+        ours, theirs = socket.socketpair()
+        with ours, ours.makefile("rb") as output:
+            with theirs:
+                forked = self.fork(theirs.fileno(), ())
+            if forked is None:
+                raise OSError("the server is gone")
+            try:
+                ours.settimeout(timeout)
+                return output.readline()
+            finally:
+                forked.kill()
+                forked.wait()
+
     def close(self) -> None:
+        """Stop the server, and any remaining hub."""
         self._requests.close()
+        self.process.kill()
         self.process.wait()
 
 
 def _serve_requests() -> None:
+    gc.disable()  # imports leave little garbage
     from splitbrain.harness.worlds.netns import hub
     from splitbrain.harness.worlds.node.init import MESSAGE_BYTES_MAX
 
     for name in _MODULES:
         importlib.import_module(name)
     gc.freeze()  # a collection in a hub would copy every page that holds an object
+    gc.enable()
     server = os.getpid()
-    response, log, control_fd, *node_fds = _fork_for_each_request()
+    response, log, *controls = _fork_for_each_request()
     os.setsid()
     with open(os.devnull) as nothing:
         for number, descriptor in enumerate((nothing.fileno(), log, log)):
@@ -101,6 +129,9 @@ def _serve_requests() -> None:
         socket.send_fds(channel, [b"%d" % os.getpid()], [pidfd := linux.pidfd_open(os.getpid())])
     os.close(pidfd)
     os.close(log)
+    if not controls:
+        hub.report_supported_features()
+    control_fd, *node_fds = controls
     control = socket.socket(fileno=control_fd)
     request = json.loads(control.recv(MESSAGE_BYTES_MAX))
     for node, descriptor in zip(request["nodes"], node_fds, strict=True):

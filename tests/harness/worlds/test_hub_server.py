@@ -28,3 +28,13 @@ def test_hubs_are_forked_until_the_server_is_gone(tmp_path, monkeypatch):
     with closing(netns.start_hub_server()) as server:
         assert [world.run(find_parent_of_hub()) for _ in range(2)] == [server.process.pid] * 2
     assert world.run(find_parent_of_hub()) == psutil.Process().pid
+
+
+def test_the_servers_probe_finds_the_same_features_and_none_once_it_is_gone(monkeypatch):
+    require_real_processes()
+    monkeypatch.setattr(netns, "_hub_server", None)
+    problem, *features = netns._detect_features()
+    assert problem is None
+    with closing(netns.start_hub_server()) as server:
+        assert server.probe(timeout=60) == features
+    assert server.probe(timeout=60) is None

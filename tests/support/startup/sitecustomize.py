@@ -107,5 +107,5 @@ def note(names):
 
 
 # The hub's probe tries every capability, which says nothing about what a test needs.
-if __name__ == "sitecustomize" and HUB not in getattr(sys, "orig_argv", ()):
+if __name__ == "sitecustomize" and {HUB, f"{HUB}_server"}.isdisjoint(getattr(sys, "orig_argv", ())):
     watch_product()
