@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from importlib import import_module
 from typing import Literal
@@ -93,9 +93,9 @@ def find_profile(name: str) -> WorkloadProfile:
     return get_profile(getattr(import_module(module), class_name))
 
 
-def list_profiles() -> dict[str, WorkloadProfile]:
-    """Return the profile of every built-in workload by name. This imports them all, which is slow."""
-    return {name: find_profile(name) for name in _get_class_paths()}
+def iter_profiles() -> Iterator[tuple[str, WorkloadProfile]]:
+    """Yield the name and the profile of every built-in workload. This imports each, which is slow."""
+    return ((name, find_profile(name)) for name in _get_class_paths())
 
 
 def _get_class_paths() -> Mapping[str, str]:

@@ -17,6 +17,7 @@ from splitbrain.harness import assembly, registry, store
 from splitbrain.harness.crash_images.recording import NoImages
 from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.execution.run import MissingDependency
+from splitbrain.harness.execution.stored import delete_node_data as delete_node_data
 from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.history import History
 from splitbrain.harness.reading.confirmation import RerunResult, RerunsCannotStart, judge_rerun
@@ -231,9 +232,3 @@ class _ExperimentJob(Job[Observation | RerunsCannotStart]):
 def is_disk_full(error: Exception) -> bool:
     causes = (cause for cause in (error, error.__cause__, error.__context__) if isinstance(cause, OSError))
     return any(cause.errno in (errno.ENOSPC, errno.EDQUOT) for cause in causes)
-
-
-def delete_node_data(directory: Path) -> None:
-    """Delete the nodes' disks, which can take hundreds of megabytes."""
-    for data in directory.glob("nodes/*/data"):
-        shutil.rmtree(data, ignore_errors=True)

@@ -5,6 +5,7 @@ The index is left to the caller, because a hunt updates it once for many runs.
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -109,6 +110,12 @@ def run_once_in_store(
         if traits.is_simulated or (traits.is_local and has_anomaly):  # others need hosts or an image
             _write_scenario(checked, directory / "scenario.json", supervisor.terminal)
     return directory, results
+
+
+def delete_node_data(directory: Path) -> None:
+    """Delete the nodes' disks, which can take hundreds of megabytes."""
+    for data in directory.glob("nodes/*/data"):
+        shutil.rmtree(data, ignore_errors=True)
 
 
 def _print_what_was_missing(directory: Path, supervisor: TerminalSupervisor) -> None:

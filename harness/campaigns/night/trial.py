@@ -12,7 +12,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from splitbrain.harness.campaigns.night.log_templates import read_templates
-from splitbrain.harness.execution.pool import delete_node_data as delete_node_data
+from splitbrain.harness.execution.stored import delete_node_data as delete_node_data
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
 from splitbrain.harness.faults.places import add_service, read_notes
 from splitbrain.harness.faults.timeline import list_effective_faults, list_injected_faults

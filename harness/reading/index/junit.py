@@ -23,7 +23,7 @@ from splitbrain.harness.store import FAILED, KEPT, StoreError, paths
 from splitbrain.harness.store.fallback import format_fallback_notices
 from splitbrain.harness.support.terminal import make_lines_printable
 
-_INVALID_IN_XML = re.compile("[^\t\n\r\x20-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
+_INVALID_IN_XML = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]")
 """The characters that XML cannot represent, even as escapes."""
 
 _COUNTS = {"tests": "testcase", "failures": "failure", "errors": "error", "skipped": "skipped"}

@@ -22,7 +22,7 @@ from splitbrain.harness.systems.described.setup import run_setup
 from splitbrain.harness.systems.readiness import check_is_running
 from splitbrain.harness.systems.support import client_program
 from splitbrain.harness.systems.support.queries import use_client
-from splitbrain.harness.workload_profile import WorkloadProfile, find_profile, list_profiles
+from splitbrain.harness.workload_profile import WorkloadProfile, find_profile, iter_profiles
 from splitbrain.harness.worlds import Cluster, SetupError
 
 _COUNT_SECONDS = 10.0
@@ -72,7 +72,7 @@ class WithClients(DescribedPart):
                 continue
             # A workload that declares nothing reports a missing request when it opens its client.
             if profile.functions and not profile.requests:
-                known = ", ".join(name for name, other in list_profiles().items() if other.requests)
+                known = ", ".join(name for name, other in iter_profiles() if other.requests)
                 return f"{file}: promises: {workload} needs a `client`; [http] serves {known}"
             if lacking := [name for name in profile.requests if name not in requests]:
                 remedy = "; for tests that use their own library, leave `promises` out" * (not requests)

@@ -12,7 +12,7 @@ from splitbrain.harness.systems.described.actions import Action, Request
 from splitbrain.harness.systems.described.description import Description
 from splitbrain.harness.systems.described.reading import Reader
 from splitbrain.harness.systems.described.traffic import Traffic
-from splitbrain.harness.workload_profile import list_profiles
+from splitbrain.harness.workload_profile import iter_profiles
 
 
 def warn_of_idle_keys(reader: Reader, traffic: Traffic) -> None:
@@ -44,8 +44,8 @@ def warn_of_idle_keys(reader: Reader, traffic: Traffic) -> None:
 def describe_untried_actions(description: Description, tried: Set[str]) -> list[str]:
     """Return a sentence for each command that would try further actions. `tried` has the others' places."""
     keys_by_option = defaultdict[str, list[str]](list)
-    for key, actions, option in _iter_optional_roles(description):
-        if any(action.place not in tried for action in actions):
+    for key, actions, option in _iter_optional_roles(description, tried):
+        if _is_untried(actions, tried):
             keys_by_option[option].append(key)
     file = Path(description.file)
     if file.is_relative_to(Path.cwd()):
@@ -58,15 +58,28 @@ def describe_untried_actions(description: Description, tried: Set[str]) -> list[
     return sentences
 
 
-def _iter_optional_roles(description: Description) -> Iterator[tuple[str, Sequence[Action], str]]:
-    """Yield the roles that a set-up may skip, each with its key and the option that runs it, if any."""
+def _iter_optional_roles(
+    description: Description, tried: Set[str]
+) -> Iterator[tuple[str, Sequence[Action], str]]:
+    """Yield the roles that a set-up may have skipped, each with its key and the option that runs it."""
     for name, actions in description.maintenance.items():
         yield f"maintenance.{name}", actions, "--nemesis=maintenance"
     if membership := description.membership:
         yield "membership.remove", membership.remove, "--nemesis=membership"
         yield "membership.join", membership.join, "--nemesis=membership"
     rows = description.requests
-    served = {name: one.requests for name, one in list_profiles().items() if rows.keys() >= {*one.requests}}
     for row, actions in rows.items():
-        options = (f"--workload={name}" for name, needed in served.items() if row in needed)
-        yield f"http.{row}", actions, next(options, "")
+        if _is_untried(actions, tried):  # finding a workload imports it
+            yield f"http.{row}", actions, _find_workload_option(row, rows.keys())
+
+
+def _is_untried(actions: Sequence[Action], tried: Set[str]) -> bool:
+    return any(action.place not in tried for action in actions)
+
+
+def _find_workload_option(row: str, rows: Set[str]) -> str:
+    """Return the option of the first workload that uses `row` and needs only `rows`, or ""."""
+    for name, profile in iter_profiles():
+        if row in profile.requests and rows >= set(profile.requests):
+            return f"--workload={name}"
+    return ""
