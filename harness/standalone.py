@@ -155,6 +155,7 @@ def _prepare_session(keywords: dict[str, Any], caller: Path) -> Session:
     files = {caller, *([running.item.path] if (running := _pytest_setup.running_test) else ())}
     declared = keywords.get(scripted_options.FAULTS)
     session = Session(record, resolve.build_world(options), Path(options.store), declared, files)
+    session.has_given_timeout = "op_timeout" in options.given
     if is_example:
         context = sys.modules["hypothesis"].control.current_build_context()
         session.is_final = getattr(context, "is_final", True)

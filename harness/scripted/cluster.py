@@ -375,6 +375,7 @@ class ScriptedCluster:
         """Return a client of the node. It has the methods of the system's client, such as `read` and `write`.
 
         They block, and raise `Refused` or `Indeterminate`. A timeout (`--op-timeout`) is `Indeterminate`.
+        Without that option, a node in the minority of a partition gets only half of the failover time.
         """
         __tracebackhide__ = True
         return BlockingClient(self._session, self._find_host(node))

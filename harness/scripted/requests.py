@@ -6,7 +6,7 @@ import asyncio
 import hashlib
 import inspect
 from collections.abc import Callable, Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 from functools import partial
 from types import MethodType
@@ -20,6 +20,7 @@ from splitbrain.harness.faults.operations import SCRIPT_CALL
 from splitbrain.harness.history import VersionedValue
 from splitbrain.harness.scripted.nemesis import ClusterAction, PendingOperation
 from splitbrain.harness.scripted.session import Session
+from splitbrain.harness.scripted.timeouts import time_out_in_minority
 from splitbrain.harness.systems.support.http import HttpResponse
 from splitbrain.harness.test import Environment
 
@@ -192,8 +193,10 @@ def send_request(session: Session, request: Request, work: ClusterAction) -> Any
 
     async def perform(environment: Environment) -> Any:
         nonlocal result, failure
+        is_fixed = session.has_given_timeout
+        shorter = nullcontext() if is_fixed else time_out_in_minority(environment, request.node)
         try:
-            async with asyncio.timeout(timeout):
+            async with asyncio.timeout(timeout), shorter:
                 result = await work(environment)
         except TimeoutError:
             failure = Indeterminate(f"no answer within {timeout:g} s")

@@ -122,6 +122,8 @@ class Session:
         """The run's `Destination.review`."""
         self.close: Callable[[BaseException | None], None] = lambda error: None
         """What `ScriptedCluster.close` does, given the exception that ended the test."""
+        self.has_given_timeout = False
+        """Whether the user has chosen the timeout, which then applies to every request."""
         self.is_stored = True
         self.is_final = True
         """False for an example that Hypothesis may discard, or will repeat if it fails."""

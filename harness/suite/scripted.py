@@ -145,4 +145,6 @@ def _prepare_session(item: pytest.Item) -> Session:
     command = [*rerun.reconstruct_pytest_command([name], load_plugin=False), *given]
     record = scripted_options.build_record(options, item.name, command)
     declared = keywords.get(scripted_options.FAULTS)
-    return Session(record, resolve.build_world(options), Path(options.store), declared, [item.path])
+    session = Session(record, resolve.build_world(options), Path(options.store), declared, [item.path])
+    session.has_given_timeout = "op_timeout" in options.given
+    return session
