@@ -22,13 +22,16 @@ from splitbrain.harness.campaigns.hunt.search import ACTIVITIES, Search
 from splitbrain.harness.campaigns.hunt.space import TrialSpace
 from splitbrain.harness.campaigns.night.demands import OVERHEAD_SECONDS, SWEEP_SECONDS, Demand
 from splitbrain.harness.campaigns.night.plan import Trial, parse_entry_options
-from splitbrain.harness.reading.judge.doubts import SATURATION
+from splitbrain.harness.campaigns.night.reruns import was_crowded
 from splitbrain.harness.store.night import EntryRecord, NightRecord
 from splitbrain.harness.worlds.catalogue import get_world_traits
-from splitbrain.harness.worlds.errors import SLOW_START
 
 _DRAWS_MAX = 40
 """How many trials are drawn for one slot. A draw may be too long, or repeat an open failure."""
+_BUSY_LOAD = 0.6
+"""Above this mean load, the bursts of a hunt's trials saturate the processors at times."""
+_CONFIRMING_RUNS = 3
+"""The trial, its first rerun and its control."""
 
 
 class Planner:
@@ -51,15 +54,17 @@ class Planner:
         self._peak = 0
 
     def choose_trial(
-        self, seconds: float = math.inf, unconfirmed: Sequence[EntryRecord] = ()
+        self, seconds: float = math.inf, unconfirmed: Sequence[EntryRecord] = (), load: float = 0.0
     ) -> Trial | None:
         """Return the trial to start now, with `seconds` of the budget left. Raises PlanError.
 
-        It is new, or one of the failed trials `unconfirmed`, which then gets its reruns.
+        It is new, or one of the failed trials `unconfirmed`, which then gets its reruns. `load` is how busy
+        the trials' processors have been on average, from 0 to 1.
         """
         overhead = self._estimate_overhead_seconds()
-        rows = self._list_rows(overhead) + [self._build_rerun_row(entry) for entry in unconfirmed]
-        spent, room, passed = self._count_seconds(overhead), self._measure_room(seconds), set[str]()
+        earliest_first = sorted(unconfirmed, key=lambda entry: entry.judged_seconds)
+        rows = self._list_rows(overhead) + [self._build_rerun_row(entry) for entry in earliest_first]
+        spent, room, passed = self._count_seconds(overhead), self._measure_room(seconds, load), set[str]()
         for _ in range(_DRAWS_MAX):
             fresh = [row for row in rows if row.name not in passed]
             if (row := choose(fresh, spent, room) or choose(rows, spent, room)) is None:
@@ -117,20 +122,32 @@ class Planner:
             spent[activity] += seconds or self._find_demand(entry).estimate_seconds(overhead, is_least=False)
         return spent
 
-    def _measure_room(self, seconds: float) -> Room:
+    def _measure_room(self, seconds: float, load: float) -> Room:
         entries = self._record.entries
         running = [entry for entry in entries if entry.state == "running"]
         self._peak = max(self._peak, len(running))
-        crowded = {entry.cell for entry in entries if entry.cell and _was_crowded(entry)}
-        needs_calm = any(entry.cell in crowded and not entry.trial_runs for entry in running)
-        recordings = sum(self._find_demand(entry).check_seconds > 0 for entry in running)
         return Room(
             seconds,
-            len(running),
-            recordings,
-            self._peak * needs_calm,
-            2 * seconds < self._record.budget_seconds,
+            running=len(running),
+            recordings=sum(self._find_demand(entry).check_seconds > 0 for entry in running),
+            crowd=self._peak if any(self._needs_room(entry, load) for entry in running) else 0,
+            is_late=2 * seconds < self._record.budget_seconds,
+            is_confirming=any(entry.unfinished_causes for entry in running),
+            has_rerun=any(run.faults is not None for entry in entries for run in entry.trial_runs),
         )
+
+    def _needs_room(self, entry: EntryRecord, load: float) -> bool:
+        """Return whether a running trial confirms a failure or repeats a cell, and the load endangers it."""
+        if self._is_simulated:
+            return False
+        if entry.unfinished_causes:
+            checked = entry.trial_runs + entry.list_checked_runs("control")
+            is_undecided = len(checked) < _CONFIRMING_RUNS
+            return (is_undecided and load >= _BUSY_LOAD) or any(map(was_crowded, checked[1:]))
+        if entry.cell is None or entry.trial_runs:
+            return False
+        attempts = [other for other in self._record.entries if other.cell == entry.cell]
+        return any(was_crowded(run) for attempt in attempts for run in attempt.runs)
 
     def _find_demand(self, entry: EntryRecord) -> Demand:
         if (key := (entry.seed, entry.key)) not in self._demands:
@@ -149,7 +166,3 @@ class Planner:
             if run.seconds and run.outcome in store.KEPT and not (run.trial and run.trial.images)
         ]
         return max(OVERHEAD_SECONDS, statistics.median_low(overheads or [0.0]))
-
-
-def _was_crowded(entry: EntryRecord) -> bool:
-    return any(run.trial and {SATURATION.code, SLOW_START} & {*run.trial.problems} for run in entry.runs)

@@ -8,7 +8,7 @@ free slot, and starts the one that `choose` returns. Each row belongs to one act
     first     FAILOVER    for the leader, or else the equal nodes, and then for each service with replicas:
                           a cut under each of up to three workloads, then a crash under each, then a freeze
               DEPENDENCY  the crash of each service that has callers and no replicas
-              RERUNS      the reruns of a new failure; they go before all other rows when time gets short
+              RERUNS      the reruns and the control of a new failure
     cells     OUTAGE      the long outage of each such service, and then the freeze of each
               ELECTION    the leader's cut from a service's replicas and then from all; then as FAILOVER:
                           partial cuts, one-way cuts, and a cut under three more workloads
@@ -26,6 +26,9 @@ workloads go in the order of what they detect: lost writes, stale reads, two hol
 about 30 s more than its faults last (45 s for a long one, else about 10 s), a row of the search 28 s, and a
 recording three times that. The time of "first" does not count for "cells". The row "places" has no trial
 until one of the search has passed.
+
+The reruns of a hunt's first failure go before all other rows, and nothing else starts until one has ended.
+Those of a later failure go first when time gets short.
 
 Failovers come first because most failures from partitions need only one isolated node (Alquraan et al., OSDI
 2018).
@@ -105,9 +108,13 @@ class Room:
     recordings: int = 0
     """How many of the running trials record crash images."""
     crowd: int = 0
-    """If a cell runs again because the machine was too busy for it, the most trials that have run at once."""
+    """The most trials that have run at once, if a run is under way that so many would saturate. Else 0."""
     is_late: bool = False
     """Whether half of the budget is spent."""
+    is_confirming: bool = False
+    """Whether a running trial has a new failure."""
+    has_rerun: bool = False
+    """Whether a rerun of any failure has ended."""
 
 
 def choose(
@@ -118,14 +125,18 @@ def choose(
     `spent` has the seconds of the slots that each activity has had, including those that its running trials
     are expected to take.
     """
-    if room.crowd and 2 * room.running >= room.crowd:
-        return None  # or the second attempt would lose its verdict too
+    reruns = [one for one in rows if one.rerun_seconds and room.seconds > 0]
+    if room.is_confirming and not room.has_rerun:
+        return None
+    if reruns and not room.has_rerun:
+        return reruns[0]
     row = _choose_by_priority(rows, spent, room, policy)
-    reruns = [one for one in rows if one.rerun_seconds]
     reserve = policy.rerun_reserve * sum(one.rerun_seconds for one in reruns)
     # No other slot may become free before the row's trial ends.
     if row and reruns and (room.is_late or row.seconds + reserve > room.seconds):
         return reruns[0]
+    if room.crowd and 2 * room.running >= room.crowd:
+        return None  # or the run that needs room would lose its verdict
     return row
 
 

@@ -7,8 +7,8 @@ Rules
 -----
 1. A hunt's record grows long, so trials that have not failed are saved in batches.
 2. Trials are cut off soon after the budget (`harness.workers.cutoff`). A night's runs are finished.
-3. On this machine, a failed trial runs at most its control. Its reruns are a row of the planner's table, also
-   after the hunt is resumed.
+3. On this machine, the reruns and the control of a failed trial are a row of the planner's table, also after
+   the hunt is resumed.
 4. A failure from the first `_EARLY_SHARE` of the budget gets one rerun, even if that delays the cut-off.
 """
 
@@ -29,6 +29,7 @@ from splitbrain.harness.campaigns.night.work import EntryJob
 from splitbrain.harness.store.night import EntryRecord
 from splitbrain.harness.store.night_files import NightRecordWriter
 from splitbrain.harness.workers.cutoff import compute_overtime_seconds
+from splitbrain.harness.workers.load import sample_cpu_counters
 from splitbrain.harness.workers.local import LocalPool
 from splitbrain.harness.workers.pool import WorkerPool
 from splitbrain.harness.worlds.catalogue import get_world_traits
@@ -59,7 +60,9 @@ class HuntScheduler(scheduler.Scheduler):
     ) -> None:
         """`began` is when the command started, by `time.monotonic`."""
         super().__init__(writer, root, machines, on_change=on_change, on_wait=on_wait)
-        self._planner, self._defers_reruns = planner, isinstance(machines, LocalPool)
+        self._planner = planner
+        self._is_local = isinstance(machines, LocalPool)
+        self._first_sample = sample_cpu_counters()
         self._poll_seconds, self._stop_seconds = _POLL_SECONDS, scheduler.STOP_SECONDS
         startup = self._began - (began or self._began)
         self._overtime_seconds = compute_overtime_seconds(self.compute_remaining_seconds(), startup)
@@ -78,7 +81,7 @@ class HuntScheduler(scheduler.Scheduler):
             return super()._choose_next_entry()
         entries, unconfirmed = self.record.entries, self._list_unconfirmed()
         trial = self._planner.choose_trial(
-            self.compute_remaining_seconds(), [entries[n] for n in unconfirmed]
+            self.compute_remaining_seconds(), [entries[n] for n in unconfirmed], self._measure_load()
         )
         self._is_waiting = trial is None
         if trial is None:
@@ -91,13 +94,19 @@ class HuntScheduler(scheduler.Scheduler):
         entries.append(trial.entry)
         return super()._choose_next_entry()
 
+    def _measure_load(self) -> float:
+        """Return the mean load of the trials' processors since the start, or 0 if it is unknown."""
+        load = sample_cpu_counters().compute_load_since(self._first_sample)
+        return load if load and self._is_local else 0.0
+
     def _list_unconfirmed(self) -> list[int]:
         """Return the failed trials that await their reruns. `splitbrain clean` may have deleted a history."""
+        if not self._is_local:
+            return []
         return [
             number
             for number in sorted(self._demands.keys() - self._confirming - self._workers.keys())
-            for entry in [self.record.entries[number]] * self._defers_reruns
-            if entry.unfinished_causes
+            if (entry := self.record.entries[number]).unfinished_causes
             and len(entry.trial_runs) == 1
             and (self._root / str(entry.trial_runs[0].folder) / "history.jsonl").exists()
         ]
@@ -116,7 +125,7 @@ class HuntScheduler(scheduler.Scheduler):
             has_fixed_jobs=getattr(self._machines, "jobs", None) is not None,
         )
         if not entry.unfinished_causes:
-            return replace(job, defers_reruns=self._defers_reruns)
+            return replace(job, defers_reruns=self._is_local)
         self._confirming.add(number)
         # A cross-check may have changed the faults of a trial that has run, so the worker reads its options.
         job = replace(job, options=None, is_resumed=number in self._earlier_runs)

@@ -11,7 +11,7 @@ Rules
 4. If no script can express a trial, its seed is rerun until it fails, with all its faults. So is that of a
    cell with one fault, and that of a resumed trial, whose stored history and scenario are not trusted.
 5. A control repeats the trial without faults, because a mistake in the system's description looks like a bug.
-   It comes first, unless it might leave no time for a rerun. It then follows the first one.
+   It follows the first rerun, and is repeated once if the machine was too busy for its verdict.
 6. A night has other entries waiting, so it only repeats the seed once.
 """
 
@@ -46,6 +46,7 @@ from splitbrain.harness.faults.plan_text import has_turns
 from splitbrain.harness.faults.timeline import list_effective_faults
 from splitbrain.harness.history import BrokenHistory, History
 from splitbrain.harness.reading.confirmation import add_result, count_repeats, judge_rerun, judge_run
+from splitbrain.harness.reading.judge.doubts import SATURATION
 from splitbrain.harness.run.control import remove_faults
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.store import TestRecord, calls, night, repeats
@@ -53,11 +54,11 @@ from splitbrain.harness.store.night import RERUNS, RunRecord
 from splitbrain.harness.store.redaction import has_named_secret
 from splitbrain.harness.store.repeats import SEED, FaultSet
 from splitbrain.harness.store.signatures import list_keys
+from splitbrain.harness.worlds.errors import SLOW_START
 
 BUDGET_SHARE = 0.2
 _RESERVE = 1 / 3
-_LATE_TRIALS = 3
-"""With time left for fewer trials than this, a rerun goes before the control."""
+_CONTROLS_MAX = 2
 _RUNS_MAX = 20
 """The most reruns for one cause. A long hunt's share would allow hundreds, which is the job of `shrink`."""
 
@@ -102,14 +103,15 @@ class Confirmation:
     def confirm(self, keys: Sequence[str], *, defers_reruns: bool = False) -> None:
         """Confirm these failures, and write their counts into the reports. Raises the errors of a run.
 
-        With `defers_reruns`, at most the control runs. The entry's `unfinished_causes` are left for later.
+        With `defers_reruns`, nothing runs. The entry's `unfinished_causes` are left for later.
         """
         entry = self._entry
         first = entry.trial_runs[0]
         entry.fault_count = sum(first.trial.faults.values()) if first.trial else 0
         entry.unfinished_causes = [*keys]
+        steps = [] if defers_reruns else [self._rerun_once, self._run_control, self._narrow_all]
         try:
-            for step in self._list_steps(first.seconds or 0.0, defers_reruns=defers_reruns):
+            for step in steps:
                 own_runs = entry.runs[self._earlier_runs :]
                 if not self.runs.is_stopped and (not own_runs or own_runs[-1].trial is not None):
                     step()
@@ -122,22 +124,22 @@ class Confirmation:
                 directory = self._root / str(smallest.folder) if smallest else None
                 RepeatedFailure(record, self._root / str(first.folder), directory).write()
 
-    def _list_steps(self, trial_seconds: float, *, defers_reruns: bool) -> list[Callable[[], None]]:
-        if self.runs.seconds_left < _LATE_TRIALS * trial_seconds:
-            return [] if defers_reruns else [self._rerun_once, self._run_control, self._narrow_all]
-        return [self._run_control] if defers_reruns else [self._run_control, self._narrow_all]
-
     def _run_control(self) -> None:
         entry = self._entry
+        if night.read_plan(entry).is_empty or any(run.role == "control" for run in entry.runs):
+            return
         seconds = min(run.seconds or 0.0 for run in entry.trial_runs)
-        has_run = any(run.role == "control" for run in entry.runs)
-        if not (has_run or night.read_plan(entry).is_empty) and seconds < self.runs.seconds_left:
+        for _ in range(_CONTROLS_MAX):
+            if self.runs.is_stopped or seconds >= self.runs.seconds_left:
+                return
             record = remove_faults(self._record, self._measure_time_limit())
             record = renew_record(record, self.runs.options.command_prefix)
             control = self.runs.perform(RunRequest("control", record))
             entry.unfinished_causes = [
                 key for key in entry.unfinished_causes if judge_run(control, key) != "failed"
             ]
+            if control.outcome != "unknown" or not was_crowded(control):
+                return
 
     def _rerun_once(self) -> None:
         self._narrow(self._entry.unfinished_causes[0], runs_max=1)
@@ -222,6 +224,11 @@ class Confirmation:
             return None
         whole = builder.select(builder.suspects)
         return builder if whole and can_inject_script_faults(whole.scenario) else None
+
+
+def was_crowded(run: RunRecord) -> bool:
+    """Return whether a busy machine has delayed a trial's run."""
+    return run.trial is not None and not {SATURATION.code, SLOW_START}.isdisjoint(run.trial.problems)
 
 
 def _list_smaller(best: Candidate) -> list[Candidate]:

@@ -84,7 +84,7 @@ class EntryJob(pool.Job[EntryRecord], kw_only=True):
     kept: Sequence[KeptRecord] = ()
     """The kept failures of the entry's system."""
     defers_reruns: bool = False
-    """Whether untried work waits for the worker. The reruns are then left to a later job, if it is local."""
+    """Whether the reruns and the control of a new failure are left to a later job."""
     is_resumed: bool = False
     """Whether the job has the reruns of a trial that an earlier command has stored."""
 

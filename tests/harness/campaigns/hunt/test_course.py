@@ -53,7 +53,7 @@ class Scripted(EntryRunner):
         outcome, symptom, *codes = self._script.pop(0) if is_scripted else ("valid", "")
         if outcome == "control":
             assert test_record.nemesis == "none"
-            outcome, symptom = symptom
+            outcome, symptom, *codes = symptom
         trial = TrialRecord(
             symptoms=symptom.split("; ") if symptom else [],
             faults={"kill": 2},
@@ -105,6 +105,7 @@ def script(tmp_path, monkeypatch):
 VALID, LOST, PANIC = ("valid", ""), ("invalid", "Lost"), ("crashed", "Panic")
 DOUBT, DEAD = ("unknown", "the checker gave up"), ("setup failed", "n1 ended by itself")
 RACE = ("setup failed", NOT_SET_UP)
+CROWDED = ("unknown", "the processors were saturated", "saturated")
 
 
 def test_failures_are_grouped_and_each_cause_is_rerun_once(script, tmp_path, capsys):
@@ -132,16 +133,24 @@ def test_failures_are_grouped_and_each_cause_is_rerun_once(script, tmp_path, cap
     ],
 )
 def test_a_new_failure_is_repeated_once_without_faults(script, tmp_path, capfd, control, result, sentence):
-    reruns = 0 if control == LOST else 3  # no set of faults is smaller than none
-    script += [LOST, ("control", control), *[VALID] * reruns, LOST]
+    reruns = 1 if control == LOST else 3  # no set of faults is smaller than none
+    script += [LOST, VALID, ("control", control), *[VALID] * (reruns - 1), LOST]
     assert main([*HUNT, "--trials=2", "--json"]) == 1
     roles = [[run.role for run in entry.runs] for entry in last(tmp_path).entries]
-    assert roles == [["trial", "control", *["trial"] * reruns], ["trial"]]
+    assert roles == [["trial", "trial", "control", *["trial"] * (reruns - 1)], ["trial"]]
     printed = "".join(capfd.readouterr())
     [failure] = json.JSONDecoder().raw_decode(printed[printed.index("{\n") :])[0]["hunts"][0]["failures"]
     assert (failure["without_faults"], failure["trials"], failure["reruns"]) == (result, 2, reruns)
     assert f". {sentence}" in printed and "trial 1, without faults: " in printed
-    assert (last(tmp_path).entries[0].runs[1].folder in failure["command"]) == (control == LOST)
+    assert (last(tmp_path).entries[0].runs[2].folder in failure["command"]) == (control == LOST)
+
+
+@pytest.mark.parametrize(("second", "result"), [(VALID, "passed"), (CROWDED, "no verdict")])
+def test_a_run_without_faults_that_the_load_has_spoiled_is_repeated_once(script, tmp_path, second, result):
+    script += [LOST, LOST, ("control", CROWDED), ("control", second)]
+    assert main([*HUNT, "--trials=1"]) == 1
+    assert [run.role for run in last(tmp_path).entries[0].runs] == ["trial", "trial", "control", "control"]
+    assert summarize(last(tmp_path)).failures[0].without_faults == result
 
 
 def test_the_run_without_faults_does_not_overrun_the_budget(script, tmp_path, monkeypatch):

@@ -48,6 +48,14 @@ def test_a_failover_of_an_earlier_hunt_gives_way_in_the_second_half():
     assert [choose(rows, {"first": 300}, Room(100, is_late=is_late)) for is_late in (False, True)] == rows
 
 
+def test_only_the_first_failure_goes_before_the_failovers():
+    failover, reruns = build_row("first", Tier.FAILOVER), build_row("first", Tier.RERUNS, 0, rerun_seconds=30)
+    assert choose([failover, reruns], {}, Room(300)) == reruns
+    assert choose([failover, reruns], {}, Room(300, is_confirming=True)) is None
+    assert choose([failover, reruns], {}, Room(300, is_confirming=True, has_rerun=True)) == failover
+    assert choose([failover, reruns], {}, Room(-1)) is None
+
+
 def test_the_activities_get_their_shares_whatever_their_trials_cost():
     rows = [build_row("cells", seconds=20), build_row("search", seconds=35), build_row("images", seconds=110)]
     spent = dict.fromkeys(ACTIVITIES, 0.0)

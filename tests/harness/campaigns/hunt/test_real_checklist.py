@@ -25,7 +25,7 @@ def run_relay(directory, bug, nemesis):
     return found
 
 
-def test_reruns_wait_for_the_untried_cells_but_a_control_does_not(tmp_path, monkeypatch):
+def test_the_first_failure_is_confirmed_before_the_next_cell(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr("signal.signal", lambda *_: None)
     system = ["--world=sim", "--workload=register", "--rate=5", "--bug=WaitsForEveryVoter"]
@@ -33,13 +33,13 @@ def test_reruns_wait_for_the_untried_cells_but_a_control_does_not(tmp_path, monk
     assert code == store.EXIT_CODES["no liveness"]
     leader, follower = last(tmp_path).entries
     assert [(entry.state, entry.unfinished_causes) for entry in (leader, follower)] == [("done", [])] * 2
-    assert [run.role for run in leader.runs] == ["trial", "control", "trial"]
-    control, next_cell, rerun = (
+    assert [run.role for run in leader.runs] == ["trial", "trial", "control"]
+    rerun, control, next_cell = (
         (tmp_path / "store" / run.folder / "test.json").stat().st_mtime_ns
-        for run in (leader.runs[1], follower.runs[0], leader.runs[2])
+        for run in (*leader.runs[1:], follower.runs[0])
     )
-    assert control < next_cell < rerun
-    failed, unfaulted = (tmp_path / "store" / run.folder for run in leader.runs[:2])
+    assert rerun < control < next_cell
+    failed, unfaulted = (tmp_path / "store" / run.folder for run in leader.runs[::2])
     assert store.read_test_record(unfaulted).time_limit < store.read_results(failed).seconds + 1
 
 
@@ -51,7 +51,7 @@ def test_a_resumed_hunt_has_the_reruns_that_it_had_deferred(tmp_path, monkeypatc
         patch.setattr(Planner, "_build_rerun_row", Mock(side_effect=KeyboardInterrupt))
         assert main(["hunt", *system, "--trials=2", "--jobs=1", "--budget=1h", "--seed=1"]) == 130
     record, [directory] = last(tmp_path), night_files.list_nights(tmp_path / "store")
-    assert [run.role for run in record.entries[0].runs] == ["trial", "control"]
+    assert [run.role for run in record.entries[0].runs] == ["trial"]
     record.entries[0].options.append("--agent=my-store")
     store.write(directory / "night.json", record)
     assert main(["hunt", "--resume", "--jobs=1"]) == 64

@@ -3,6 +3,7 @@
 import copy
 from contextlib import closing
 from types import SimpleNamespace
+from typing import NamedTuple
 
 import pytest
 
@@ -16,6 +17,12 @@ from splitbrain.harness.workers.local import LocalPool
 from tests.support.virtual_hunt import VirtualHunt
 
 BUDGET, EARLY = 300, 180
+
+
+class Span(NamedTuple):
+    seed: int
+    began: float
+    ended: float
 
 
 class Worker:
@@ -39,6 +46,7 @@ class Worker:
         seconds = pool.failure_seconds if is_chosen else pool.hunt.planner.estimate_seconds(entry)
         run = RunRecord(folder=f"{entry.seed}/{len(entry.runs)}", role=request.role, faults=request.faults)
         run.seconds = min(seconds, self._cutoff - pool.now)
+        pool.spans.append(Span(entry.seed, pool.now, pool.now + run.seconds))
         pool.now += run.seconds
         if run.seconds == seconds:
             has_failed = is_chosen and request.role != "control"
@@ -69,6 +77,7 @@ class VirtualPool(LocalPool):
         super().__init__(slots)
         self.hunt, self.now, self.failing_seed = hunt, 0.0, None
         self.failure_begins, self.failure_seconds = failure_begins, failure_seconds
+        self.spans = []
 
     def start_worker(self, job, output):
         return Worker(self, copy.deepcopy(job))
@@ -80,10 +89,16 @@ class VirtualPool(LocalPool):
 
 
 @pytest.fixture
-def run_hunt(tmp_path, monkeypatch):
+def spans():
+    """The times of the latest hunt's runs."""
+    return []
+
+
+@pytest.fixture
+def run_hunt(tmp_path, monkeypatch, spans):
     """Return a function that runs a hunt on etcd, and returns its record and its failed trial."""
 
-    def run(slots, failure_begins, failure_seconds):
+    def run(slots, failure_begins, failure_seconds, load=0.0):
         root = tmp_path / f"{slots}-{failure_begins}-{failure_seconds}"
         hunt = VirtualHunt("--system=etcd", "--speed=1", budget=BUDGET, root=root)
         pool = VirtualPool(hunt, slots, failure_begins, failure_seconds)
@@ -91,11 +106,13 @@ def run_hunt(tmp_path, monkeypatch):
         for module in ("night.runs", "night.scheduler", "hunt.scheduler"):
             monkeypatch.setattr(f"splitbrain.harness.campaigns.{module}.time", clock)
         monkeypatch.setattr(scheduler, "connection", pool)
+        monkeypatch.setattr(HuntScheduler, "_measure_load", lambda _: load)
         monkeypatch.setattr(runs.index, "update_or_print_error", lambda *_: None)
         with closing(night_files.create_night(root, hunt.record)) as writer:
             hunt.record = writer.record
             hunt.resume()
             list(HuntScheduler(writer, root, pool, hunt.planner).run_entries())
+        spans[:] = pool.spans
         return hunt.record, next((entry for entry in hunt.record.entries if entry.outcome == "invalid"), None)
 
     return run
@@ -114,8 +131,29 @@ def test_a_failure_of_the_first_three_minutes_is_rerun(run_hunt, slots, begins, 
 
 def test_a_short_failure_gets_its_control_too_and_costs_few_trials(run_hunt):
     (record, failed), (passing, _) = run_hunt(4, 0, 45), run_hunt(4, 2 * BUDGET, 0)
-    assert [run.role for run in failed.runs] == ["trial", "control", "trial"]
+    assert [run.role for run in failed.runs] == ["trial", "trial", "control"]
     assert len(record.entries) >= 0.85 * len(passing.entries)
+
+
+def test_nothing_starts_between_the_first_failure_and_the_end_of_its_rerun(run_hunt, spans):
+    _, failed = run_hunt(4, 0, 20)
+    trial, rerun, _ = (span for span in spans if span.seed == failed.seed)
+    assert rerun.began == trial.ended
+    assert [span for span in spans if trial.ended <= span.began < rerun.ended] == [rerun]
+    assert any(span.began >= rerun.ended for span in spans if span.seed != failed.seed)
+
+
+@pytest.mark.parametrize(("load", "most"), [(0.9, 3), (0.3, 6)])
+def test_a_control_on_a_busy_machine_runs_with_half_as_many_trials(run_hunt, spans, load, most):
+    _, failed = run_hunt(6, 0, 70, load)
+    *_, control = (span for span in spans if span.seed == failed.seed)
+
+    def count_running(time):
+        return sum(span.began <= time < span.ended for span in spans)
+
+    starts = [span.began for span in spans if control.began <= span.began < control.ended]
+    assert max(map(count_running, starts)) == most
+    assert count_running(control.ended) == 6
 
 
 def test_a_late_failure_does_not_prolong_the_hunt(run_hunt):
