@@ -11,7 +11,9 @@ Rules
    its recovery is judged. Its load is light, unless it tests a failover (`harness.campaigns.hunt.failovers`).
 2. An application has a row for each service. Equal nodes have the rows "leader" and "follower", or else one
    row each. The rows of failovers are called "each leader", "each node" or "each SERVICE".
-3. The user's options hold. A cell that they or `survives` rule out is not tested, and has a reason.
+3. One replica of a store has its long outage under the highest load that the system serves. It thus falls
+   behind the others' log, and must catch up.
+4. The user's options hold. A cell that they or `survives` rule out is not tested, and has a reason.
 """
 
 from __future__ import annotations
@@ -35,7 +37,7 @@ from splitbrain.harness.campaigns.hunt.columns import (
     TWO_STEPS,
     Column,
 )
-from splitbrain.harness.campaigns.hunt.draw import force_plan, has_unsupported_power_cuts
+from splitbrain.harness.campaigns.hunt.draw import RATE_MAX, force_plan, has_unsupported_power_cuts
 from splitbrain.harness.campaigns.hunt.space import TrialSpace, fill_in_options
 from splitbrain.harness.campaigns.night.plan import PlanError, Trial, build_entry, build_trial
 from splitbrain.harness.faults.kinds import KILL, KINDS, FaultKind, get_fault_kind
@@ -48,7 +50,9 @@ from splitbrain.harness.store.checklist import FAILOVER_PREFIX, Cell
 from splitbrain.harness.store.chosen_load import OPERATIONS_MIN
 from splitbrain.harness.store.trial_records import MeasuredLoad
 from splitbrain.harness.systems.addresses import explain_fixed_addresses
+from splitbrain.harness.test import Test
 from splitbrain.harness.workload_profile import get_profile
+from splitbrain.harness.worlds.catalogue import get_world_traits
 
 CHECKLIST = "checklist"
 """The name of a cell's plan."""
@@ -64,6 +68,8 @@ _OTHER_PROTOCOLS = {
 """The usual ports of the protocols that `request:error` does not speak."""
 _NODES = 3
 _RATE_PER_NODE = 10.0
+_QUEUE_SHARE_MAX = 0.2
+"""The part of its timeout for which a request may wait behind those of the other clients."""
 _BEFORE_SECONDS, _AFTER_SECONDS = 3.0, 4.0
 """The least time with operations before a fault, and after it. A slow system gets more."""
 _TAKEOVER_SECONDS_MIN = 30.0
@@ -118,6 +124,7 @@ class CellBuilder:
         self.are_equal = not any(self._services.values())
         self._has_leader = space.has_leader and min(options.servers, len(options.nodes)) > 1
         self.rows = [*self._iter_failover_rows(), *self._iter_rows()]
+        self._lagging_row = self._find_lagging_row()
 
     def _iter_failover_rows(self) -> Iterator[Row]:
         replicas = failovers.map_replicas(self._test, are_equal=self.are_equal)
@@ -147,6 +154,22 @@ class CellBuilder:
             yield from (Row(node, (node,)) for node in agents[:1])
         else:
             yield from (Row(node, (node,), is_front=node in fronts) for node in options.nodes)
+
+    def _find_lagging_row(self) -> str | None:
+        """Return the row of the replica that falls behind. More of them would fill the machine."""
+        is_simulated = get_world_traits(self._given.world).is_simulated
+        # The load would leave an application's workers a backlog, and takes the simulator minutes.
+        if self._is_application or is_simulated or not self._test.workload.writes_steadily:
+            return None
+        if self._has_leader:
+            return "follower" if self.are_equal else "leader"
+        replicas = failovers.map_replicas(self._test, are_equal=self.are_equal)
+        # A fixed primary is usually the first node.
+        return next((nodes[-1] for nodes in replicas.values() if self.are_equal), None)
+
+    def has_highest_load(self, row: Row, column: Column) -> bool:
+        """Return whether the cell is the long outage after which a replica must catch up."""
+        return column is LONG_OUTAGE and row.name == self._lagging_row and not self._given.rate
 
     def list_columns(self, row: Row) -> list[Column]:
         """Return the faults that mean something for the row, whether or not they can be tested."""
@@ -229,7 +252,7 @@ class CellBuilder:
         options = fill_in_options(
             self._given,
             time_limit=timing.time_limit,
-            rate=self._choose_rate(row),
+            rate=self._choose_rate(row, column),
             op_timeout=load and load.operation_timeout,
         )
         try:
@@ -279,13 +302,15 @@ class CellBuilder:
         detection = test.workload.long_fault_seconds(test.system, test.options) or 0.0
         return max(promised * (row.workload == 0), math.ceil(_FAILOVERS * detection))
 
-    def _choose_rate(self, row: Row) -> float | None:
+    def _choose_rate(self, row: Row, column: Column) -> float | None:
         """Return None if the run has to measure what the system can take.
 
         A failover has the load of an ordinary run, so that writes are in flight when its fault hits.
         """
         test = self._tests[row.workload]
         rate, load = max(self._space.rates, default=test.workload.rate), self.loads.get(test.workload.name)
+        if self.has_highest_load(row, column) and (load or not self._space.is_described):
+            return self._choose_highest_rate(test, load)
         if not row.turns:
             rate = min(rate, *self._space.rates, _RATE_PER_NODE * min(_NODES, len(test.options.client_nodes)))
         if self._given.rate or load is None:
@@ -293,8 +318,19 @@ class CellBuilder:
         has_backlog = self._is_application and not row.turns  # its workers must catch up after a long fault
         return _round(min(rate, UTILIZATION * load.capacity / (1 + has_backlog)))
 
+    def _choose_highest_rate(self, test: Test, load: MeasuredLoad | None) -> float:
+        """Return a rate that keeps all clients busy, unless their requests would then risk their timeout.
+
+        Each client waits for its response, so the system sets the pace. The measured capacity is often far
+        lower, because a hunt's first trials start together.
+        """
+        highest = max(self._space.rates, default=RATE_MAX / test.options.speed)
+        if load and test.concurrency / load.capacity > _QUEUE_SHARE_MAX * load.operation_timeout:
+            highest = min(highest, load.capacity)
+        return _round(highest)
+
     def _choose_timing(self, row: Row, column: Column) -> _Timing:
-        given, rate, turns = self._given, self._choose_rate(row), _count_turns(row)
+        given, rate, turns = self._given, self._choose_rate(row, column), _count_turns(row)
         needed_seconds = OPERATIONS_MIN / (rate or math.inf)
         start = float(math.ceil(min(max(needed_seconds, _BEFORE_SECONDS), 4 * _BEFORE_SECONDS)))
         duration = given.fault_duration or self._choose_duration(row, column)

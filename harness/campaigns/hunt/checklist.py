@@ -71,6 +71,8 @@ class Checklist:
             usable = OpenFailureShare(record).drop_failing_workloads(space)
             self._builder = cells.CellBuilder(usable, compute_long_seconds(record.budget_seconds))
             self._plan(table, last_tried)
+            for entry in record.entries:
+                self._learn_load(entry)
 
     def _plan(self, table: ChecklistRecord, last_tried: Mapping[Cell, float]) -> None:
         builder, rows = self._builder, self._builder.rows
@@ -87,7 +89,9 @@ class Checklist:
                 tier = _choose_tier(
                     row, column, is_called=row in called, is_lone=replicas.isdisjoint(row.nodes)
                 )
-                if builder.are_equal and replicas and not row.turns:
+                if builder.has_highest_load(row, column):
+                    tier = Tier.OUTAGE
+                elif builder.are_equal and replicas and not row.turns:
                     tier = Tier.LAST
                 tasks.append(task := _Task(planned, row, column, tier))
                 # One trial of each column shows early whether the world can have its fault.
@@ -107,12 +111,24 @@ class Checklist:
 
     def learn(self, entry: EntryRecord) -> None:
         """Note a trial that has ended."""
-        for run in entry.trial_runs[:1] * bool(self._tasks):
-            if entry.cell in self._tasks:
-                self._tasks[entry.cell].planned.last_tried = self._began
+        if entry.trial_runs and entry.cell in self._tasks:
+            self._tasks[entry.cell].planned.last_tried = self._began
+        if self._tasks:
+            self._learn_load(entry)
+
+    def _learn_load(self, entry: EntryRecord) -> None:
+        for run in entry.trial_runs[:1]:
             if run.trial and (load := run.trial.load):  # other trials can only have lowered a measurement
                 known = self._builder.loads.get(entry.workload, load)
                 self._builder.loads[entry.workload] = max(load, known, key=lambda one: one.capacity)
+
+    def _is_awaiting_capacity(self, task: _Task) -> bool:
+        """Return whether the cell needs the capacity that the first trials of its workload are measuring."""
+        if not (self._space.is_described and self._builder.has_highest_load(task.row, task.column)):
+            return False
+        workload = self._builder.workloads[task.row.workload]
+        states = {entry.state for entry in self._record.entries if entry.workload == workload}
+        return states == {"running"}
 
     def get_activity(self, cell: Cell | None) -> Activity:
         """Return the activity of a cell's first attempt. An earlier release may have had other cells."""
@@ -142,7 +158,7 @@ class Checklist:
         rows = []
         for cell, task in self._tasks.items():
             is_doubted = attempts[cell] == ["no verdict"]
-            if task.planned.reason or (attempts[cell] and not is_doubted):
+            if task.planned.reason or (attempts[cell] and not is_doubted) or self._is_awaiting_capacity(task):
                 continue
             row = Row(
                 f"{task.column.name} on {task.row.name}",

@@ -55,7 +55,7 @@ _RATES = (0.25, 0.25, 0.5, 0.5, 0.5, 1.0, 1.0, 2.0)
 """In units of the workload's own rate. Operations take most of a trial's processor time."""
 _HIGH_FACTORS = (4, 8)
 """A high load has so many clients for each node, and so many times the workload's rate."""
-_RATE_MAX = 1000.0
+RATE_MAX = 1000.0
 """One event loop performs and records all operations, and does not get much further."""
 _HIGH_LOAD_CHANCE = 1 / 8
 _CLIENTS_PER_NODE = (1, 2, 4)
@@ -287,7 +287,7 @@ class _TrialDraw:
         for_reads = 2 * ("stale read" in workload.detects), self._aim == "stale read"
         needs = high if self._is_high else usual, least.get(self._load, usual), for_reads
         clients, factor = map(max, *needs)
-        rate = min(workload.rate * factor, max(_RATE_MAX, workload.rate))
+        rate = min(workload.rate * factor, max(RATE_MAX, workload.rate))
         if declared := self._space.rates:
             rate = max(declared) if factor > 1 else random.choice(declared)
         size = (self._nodes or self._given.nodes or 5) * self._given.datacenters

@@ -9,7 +9,8 @@ free slot, and starts the one that `choose` returns. Each row belongs to one act
                           a cut under each of up to three workloads, then a crash under each, then a freeze
               DEPENDENCY  the crash of each service that has callers and no replicas
               RERUNS      the reruns and the control of a new failure
-    cells     OUTAGE      the long outage of each such service, and then the freeze of each
+    cells     OUTAGE      the long outage of each such service and of a store's replica; then the freeze of
+                          each such service
               ELECTION    the leader's cut from a service's replicas and then from all; then as FAILOVER:
                           partial cuts, one-way cuts, and a cut under three more workloads
               CALLED      the other cells of the services that have callers, by `Column.turn`

@@ -103,7 +103,10 @@ class EntryJob(pool.Job[EntryRecord], kw_only=True):
 
     @property
     def is_light(self) -> bool:
-        return self.entry.cell is not None and not get_world_traits(self.entry.world).is_simulated
+        if self.entry.cell is None or get_world_traits(self.entry.world).is_simulated:
+            return False
+        rate = self.options.rate if self.options else None
+        return rate is None or rate <= assembly.find_workload(self.entry.workload).rate
 
     def is_process_reusable(self) -> bool:
         """Return False if a user's module may have kept state, or a checker that timed out still runs."""

@@ -272,6 +272,38 @@ def test_a_failover_has_the_load_that_the_system_can_take():
     assert [plan.parse_entry_options(entry, Path()).rate for entry in entries] == [None, 80, 30]
 
 
+def get_rate(entry):
+    return plan.parse_entry_options(entry, Path()).rate
+
+
+@pytest.mark.parametrize(("keys", "row"), [(LEADER, "follower"), ("", "n3")])
+@pytest.mark.parametrize(("capacity", "rate"), [(5, 5), (40, 1000), (5000, 1000)])
+def test_one_replica_has_its_long_outage_under_the_highest_load(keys, row, capacity, rate):
+    hunt = Hunt("--workload=set", text=STORE + keys)
+    hunt.end(hunt.start(), load=MeasuredLoad(capacity=capacity, operation_timeout=7))
+    hunt.resume()
+    cells = hunt.start_all()
+    assert [*cells].index((row, "long outage")) == 2  # after the two other failovers
+    assert get_rate(cells.pop((row, "long outage"))) == rate
+    assert max(map(get_rate, cells.values())) == min(100, 0.4 * capacity)
+
+
+def test_the_highest_load_waits_for_the_first_measurement_but_not_for_ever():
+    hunt = Hunt("--workload=set", text=STORE)
+    cells = hunt.start_all()
+    assert ("n3", "long outage") not in cells
+    hunt.end(cells["each node", "cut off"])
+    entry = hunt.start()
+    assert (entry.cell, get_rate(entry)) == (Cell("n3", "long outage"), None)
+
+
+def test_the_highest_load_spares_applications_and_obeys_the_users_rate():
+    application = Hunt(text=REPLICAS)
+    application.end(application.start(), load=MeasuredLoad(capacity=5000, operation_timeout=7))
+    assert get_rate(application.start_all()["n3", "long outage"]) == 20  # the workload's own
+    assert get_rate(Hunt("--workload=set", "--rate=7", text=STORE).start_all()["n3", "long outage"]) == 7
+
+
 def test_the_failovers_obey_survives_and_the_users_times():
     text = 'survives = ["partition"]' + STORE
     hunt = Hunt("--workload=set", "--fault-duration=2", text=text)
