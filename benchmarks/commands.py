@@ -9,6 +9,10 @@ Both get their bytecode in a temporary directory, as after an installation.
 Each command starts with an `empty` cache, and runs `again` at once. One that checks much runs a third time
 with the cache `filled`, when nothing is compiled in the background any more. The checkouts take turns.
 A figure is the median of the rounds. Processor time includes the children for which the command has waited.
+
+The rows `run-*` and `load-*` are a short and a large run on each kind of system. They and the other rows on
+real processes then run once more, for a table of processor time by process and by phase. That table includes
+the nodes, and needs an idle machine (`benchmarks.processor_time`).
 """
 
 from __future__ import annotations
@@ -24,11 +28,16 @@ import sys
 import tempfile
 import time
 from collections import defaultdict
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from fnmatch import fnmatchcase
 from pathlib import Path
 from statistics import median
 from typing import NamedTuple
+
+from benchmarks.processor_time import sampler
+from benchmarks.processor_time.table import Breakdown, break_down, format_table
 
 _ROOT = Path(__file__).parents[1]
 _MODULES = {
@@ -40,6 +49,14 @@ _SIMULATE = "splitbrain test --world=sim --workload=register --nemesis=partition
 _FAIL = f"{_SIMULATE} --bug=ReadsWithoutQuorum --nodes=3"
 _NIGHT = '[[runs]]\nworld = "sim"\nworkload = "register"\nnemesis = "partition"\nnodes = 3\ntime-limit = 5\n'
 _LARGE_STORE_RUNS = 100
+_SYSTEMS = {
+    "proconsul": "proconsul",
+    "http": "etcd.toml",
+    "program": "cluster.toml",
+    "adapter": "etcd",
+}
+_RUN_SIZES = {"run": "--nemesis=none --time-limit=1", "load": "--nemesis=kill --time-limit=20 --rate=500"}
+_SAMPLE_SECONDS = 0.05
 _COMPILE_BYTECODE = """
 import compileall, numba.core.registry, splitbrain
 for name in ("harness", "checkers", "impl", "nemesis", "workloads"):
@@ -54,14 +71,23 @@ class Row(NamedTuple):
     """The input: "registers N" or "appends N" for histories, or "runs N" for a store of failed runs."""
     fills_cache: bool = False
     codes: tuple[int, ...] = (0,)
+    has_nodes: bool = False
 
 
 ROWS = {
     "help": Row("splitbrain --help"),
-    "script": Row("pytest -q test_readme.py"),
+    "script": Row("pytest -q test_readme.py", has_nodes=True),
     "script-sim": Row("pytest -q test_readme.py --world=sim"),
     "test-sim": Row(_SIMULATE, fills_cache=True),
-    "test-real": Row(_SIMULATE.replace("--world=sim", "--world=netns"), fills_cache=True),
+    "test-real": Row(_SIMULATE.replace("--world=sim", "--world=netns"), fills_cache=True, has_nodes=True),
+    **{
+        f"{size}-{kind}": Row(
+            f"splitbrain test --system={system} --workload=register --seed=1 {options}",
+            has_nodes=True,
+        )
+        for size, options in _RUN_SIZES.items()
+        for kind, system in _SYSTEMS.items()
+    },
     "elle-small": Row("elle-py --model=list-append appends.edn", "appends 100"),
     "elle-large": Row("elle-py --model=list-append appends.edn", "appends 20000", fills_cache=True),
     "elle-huge": Row("elle-py --model=list-append appends.edn", "appends 200000", fills_cache=True),
@@ -99,15 +125,24 @@ class Cost(NamedTuple):
     processor: float
 
 
+class Measurement(NamedTuple):
+    costs: dict[str, Cost]
+    """The cost in each state of the cache."""
+    breakdown: Breakdown | None
+
+
 class CommandFailed(Exception):
     """A command has ended with an unexpected exit code."""
 
 
 class Checkout:
     def __init__(self, tree: Path, scratch: Path) -> None:
+        self.name = tree.name
         python = tree / ".venv/bin/python"
         self._python = str(python) if python.exists() else sys.executable
         self._environment = os.environ | {
+            # The client program needs redis-py from this environment.
+            "PATH": os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"]]),
             "PYTHONDONTWRITEBYTECODE": "",
             "PYTHONPYCACHEPREFIX": str(scratch / "bytecode"),
             "PYTHONUNBUFFERED": "1",
@@ -121,18 +156,38 @@ class Checkout:
             command = [self._python, *arguments]
             subprocess.run(command, cwd=self._scratch, env=self._environment, capture_output=True, check=True)
 
-    def measure(self, row: Row) -> dict[str, Cost]:
-        """Return the cost of a command in each state of the cache. Raises CommandFailed."""
-        given, cache = self._prepare_input(row.given), Path(tempfile.mkdtemp(dir=self._scratch))
-        costs = {}
+    def measure(self, row: Row) -> Measurement:
+        """Run a command in each state of the cache. Raises CommandFailed."""
+        cache, costs = Path(tempfile.mkdtemp(dir=self._scratch)), {}
         for state in ("empty", "again", *["filled"] * row.fills_cache):
             if state == "filled":
                 _await_compilation(cache)
-            with tempfile.TemporaryDirectory(dir=self._scratch) as directory:
-                shutil.copytree(given, directory, symlinks=True, dirs_exist_ok=True)
-                costs[state] = self._run(row, Path(directory), cache)
+            with self._copy_input(row.given) as directory:
+                costs[state] = self._run(row, directory, cache)
         _await_compilation(cache)  # it would disturb the next command
-        return costs
+        return Measurement(costs, self._sample(row, cache) if row.has_nodes else None)
+
+    def _sample(self, row: Row, cache: Path) -> Breakdown:
+        with self._copy_input(row.given) as directory, tempfile.TemporaryFile("w+") as output:
+            recording = sampler.record(
+                self._build_command(row),
+                self._environment | {"NUMBA_CACHE_DIR": str(cache)},
+                _SAMPLE_SECONDS,
+                cwd=directory,
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=output,
+            )
+            if recording.code not in row.codes:
+                output.seek(0)
+                raise CommandFailed(f"exit code {recording.code}: {output.read()[-500:]}")
+        return break_down(recording)
+
+    @contextmanager
+    def _copy_input(self, given: str) -> Iterator[Path]:
+        with tempfile.TemporaryDirectory(dir=self._scratch) as directory:
+            shutil.copytree(self._prepare_input(given), directory, symlinks=True, dirs_exist_ok=True)
+            yield Path(directory)
 
     def _prepare_input(self, given: str) -> Path:
         """Return a directory with the input. Each checkout stores its own runs, in its own format."""
@@ -152,16 +207,21 @@ class Checkout:
             for number in range(1, int(count)):
                 shutil.copytree(run, run.with_name(f"{run.name}-{number}"))
         else:
-            script = re.findall(r"```python\n(.*?)```", (_ROOT / "README.md").read_text(), re.DOTALL)[0]
-            (directory / "test_readme.py").write_text(script)
+            (directory / "test_readme.py").write_text(_read_readme_block("python"))
+            (directory / "etcd.toml").write_text(_read_readme_block("toml"))
+            for name in ("cluster.toml", "client.py"):
+                shutil.copy(_ROOT / "docs/examples/own-program" / name, directory)
             (directory / "night.toml").write_text(_NIGHT)
         return directory
 
-    def _run(self, row: Row, directory: Path, cache: Path) -> Cost:
+    def _build_command(self, row: Row) -> list[str]:
         program, *arguments = shlex.split(row.command)
+        return [self._python, "-P", "-m", _MODULES[program], *arguments]
+
+    def _run(self, row: Row, directory: Path, cache: Path) -> Cost:
         began = time.monotonic()
         with subprocess.Popen(
-            [self._python, "-P", "-m", _MODULES[program], *arguments],
+            self._build_command(row),
             cwd=directory,
             env=self._environment | {"NUMBA_CACHE_DIR": str(cache)},
             stdin=subprocess.DEVNULL,
@@ -173,7 +233,7 @@ class Checkout:
             output, is_serving = "", False
             for line in process.stdout:
                 output += line
-                if is_serving := arguments[0] == "serve" and "http://" in line:
+                if is_serving := row.command.startswith("splitbrain serve") and "http://" in line:
                     process.terminate()
                     break
             _, status, usage = os.wait4(process.pid, 0)
@@ -181,6 +241,10 @@ class Checkout:
         if process.returncode not in row.codes and not is_serving:
             raise CommandFailed(f"exit code {process.returncode}: {output[-500:]}")
         return Cost(time.monotonic() - began, usage.ru_utime + usage.ru_stime)
+
+
+def _read_readme_block(language: str) -> str:
+    return str(re.findall(rf"```{language}\n(.*?)```", (_ROOT / "README.md").read_text(), re.DOTALL)[0])
 
 
 def _run_module(*arguments: str) -> None:
@@ -193,16 +257,22 @@ def _await_compilation(cache: Path) -> None:
             fcntl.flock(file, fcntl.LOCK_EX)
 
 
-def _print_row(name: str, checkouts: list[Checkout], rounds: int) -> None:
+def _print_row(name: str, checkouts: list[Checkout], rounds: int) -> list[str]:
+    """Measure and print a command's times. Return each checkout's table of processor time, if it has one."""
     costs: dict[str, dict[Checkout, list[Cost]]] = defaultdict(lambda: defaultdict(list))
+    breakdowns: dict[Checkout, list[Breakdown]] = defaultdict(list)
     for checkout in checkouts * rounds:
-        for state, cost in checkout.measure(ROWS[name]).items():
+        measurement = checkout.measure(ROWS[name])
+        for state, cost in measurement.costs.items():
             costs[state][checkout].append(cost)
+        if measurement.breakdown:
+            breakdowns[checkout].append(measurement.breakdown)
     for state, by_checkout in costs.items():
         ours, *others = (Cost(*map(median, zip(*some, strict=True))) for some in by_checkout.values())
         cells = [f"{one.wall:.2f} s ({one.processor:.2f} s)" for one in (ours, *others)]
         cells += [f"{ours.wall / one.wall:.2f} ({ours.processor / one.processor:.2f})" for one in others]
         print(f"| {name} | {state} | {' | '.join(cells)} |", flush=True)
+    return [format_table(f"{name}, {checkout.name}", some) for checkout, some in breakdowns.items()]
 
 
 def main() -> int:
@@ -219,7 +289,7 @@ def main() -> int:
             parser.error(f"no row {pattern!r}; there are {', '.join(ROWS)}")
         names += found
     if options.list:
-        print(*(f"{name:14}{ROWS[name].command}  {ROWS[name].given}" for name in names), sep="\n")
+        print(*(f"{name:16}{ROWS[name].command}  {ROWS[name].given}" for name in names), sep="\n")
         return 0
     trees, status = [_ROOT, *([options.against.resolve()] if options.against else [])], 0
     headings = [*(f"{tree.name}: wall (processor)" for tree in trees), *["ratio"] * (len(trees) - 1)]
@@ -228,12 +298,15 @@ def main() -> int:
         checkouts = [Checkout(tree, Path(scratch)) for tree in trees]
         with ThreadPoolExecutor() as pool:
             list(pool.map(Checkout.compile_bytecode, checkouts))
+        tables = []
         for name in names:
             try:
-                _print_row(name, checkouts, options.rounds)
+                tables += _print_row(name, checkouts, options.rounds)
             except CommandFailed as error:
                 print(f"{name} was not measured: {error}", file=sys.stderr)
                 status = 1
+    for table in tables:
+        print(f"\n{table}")
     return status
 
 
