@@ -141,7 +141,7 @@ class OperationsRecover(Requirement):
         )
         sentence = (
             f"Only {stretch.answers:,} of the last {len(stretch.attempts):,} {subject.describe()} were "
-            f"served on {', '.join(stretch.errors.group_by_node())}{earlier}. That lasted "
+            f"served{earlier}; the errors were on {', '.join(stretch.errors.group_by_node())}. That lasted "
             f"{(last.time - stretch.since_ns) / 1e9:.1f} s{run.after_heal} "
             f"({run.describe_bound(self.grace_seconds)}); the last error: {last.error}."
         )

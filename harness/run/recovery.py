@@ -498,11 +498,12 @@ class RecoveryPhase:
         self._report(what, "; ".join(why), code, nodes[0])
 
     def _report(self, what: str, why: str, code: str, node: str | None) -> None:
-        seconds = (self.driver.now() - self._healed_ns) / 1e9
         without = f", without {', '.join(sorted(self.left_out))}" if self.left_out else ""
-        since = "after the last heal"
-        if any(op.type == "ok" and op.node in self._silent for op in self._earlier):
-            since = f"from {self._healed_ns / 1e9:.1f} s on"
+        has_served = any(op.type == "ok" and op.node in self._silent for op in self._earlier)
+        may_have_served = has_served or len(self._earlier) == self.driver.latest.maxlen
+        since_ns = self._healed_ns if may_have_served else self._fault_free_ns
+        since = f"from {since_ns / 1e9:.1f} s on" if may_have_served else "after the last heal"
+        seconds = (self.driver.now() - since_ns) / 1e9
         exited = ", ".join(self._list_exited_nodes()) if self.bound_seconds < self._limit_seconds else ""
         parts = (
             f"{what} in the {seconds:.1f} s {since}{without}",

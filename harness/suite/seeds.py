@@ -189,7 +189,9 @@ class SeedJob(Job[TurnResult]):
         if result.failure is None:
             return TurnResult(turn, turn.depth, size)
         self._announce(turn.depth, result)
-        plan = SweepPlan(workloads=(turn.depth,), system=options.system, bug=options.bug)
+        plan = SweepPlan(
+            workloads=(turn.depth,), system=options.system, bug=options.bug, nemesis=options.nemesis
+        )
         record = build_core_record(plan, batch._replace(first=result.seed, size=1), result.seed)
         directory = store.create_run_directory(Path(options.store), record.name).resolve()
         store_core_run(directory, record, result)

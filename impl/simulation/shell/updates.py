@@ -121,7 +121,12 @@ class UpdateObserver:
             else None
         )
         if listed != known or (node is None and isinstance(update, Alive)):
-            self._report("Updates Take Effect", f"lists {member or 'nothing'} after {update}")
+            status = f"as {member.status} at {member.address}" if member else "not at all"
+            news = f"{type(update).__name__} with incarnation {update.incarnation}"
+            text = f"lists {update.node} {status} after the update {news}"
+            if listed and known:
+                text += f", with the tags {dict(listed[1])} in place of {dict(known[1])} at {known[0]}"
+            self._report("Updates Take Effect", text)
 
     def _observe_member_merge(self, states: Iterable[NodeState]) -> Observation:
         table = self._core._table
