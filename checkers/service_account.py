@@ -239,7 +239,8 @@ class Attempts:
 
     def _list_outage_onsets_ns(self, end_ns: int) -> NDArray[np.int64]:
         is_unanswered = ~self.is_answered(end_ns) & (self.result != UNCOUNTED)
-        return self.began_ns[is_unanswered | self.is_unserved(end_ns)]
+        onsets_ns: NDArray[np.int64] = self.began_ns[is_unanswered | self.is_unserved(end_ns)]
+        return onsets_ns
 
     def _group(self, column: NDArray[np.int32], names: Sequence[str | None]) -> dict[str, Attempts]:
         present = np.flatnonzero(np.bincount(column)).tolist()
