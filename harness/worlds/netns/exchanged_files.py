@@ -54,7 +54,7 @@ def list_exchanged_files(
 
     def is_exchanged(path: str, stored_path: str) -> bool:
         directory = os.path.dirname(path)
-        was_listed = _was_read(os.path.dirname(stored_path), since_ns) and not _has_modules(directory)
+        was_listed = _may_be_listed(os.path.dirname(stored_path), since_ns) and not _has_modules(directory)
         is_mapped = any(path in mapped for _, mapped in held)
         is_listed_entry = was_listed and _is_new(stored_path, since_ns) and not _LOG.search(path)
         if not (is_mapped or is_listed_entry or _was_read(stored_path, since_ns)):
@@ -89,6 +89,17 @@ def _has_modules(directory: str) -> bool:
 def _is_new(path: str, since_ns: int) -> bool:
     birth_ns = read_birth_time_ns(path)
     return birth_ns is None or birth_ns >= since_ns
+
+
+def _may_be_listed(directory: str, since_ns: int) -> bool:
+    """Return whether a node may have listed the directory since that time.
+
+    With `relatime`, the kernel records only the first listing after a change, so that one hides later ones.
+    """
+    with suppress(OSError):  # it has vanished
+        changed_ns = os.lstat(directory).st_mtime_ns
+        return _was_read(directory, min(since_ns, changed_ns))
+    return False
 
 
 def _was_read(path: str, since_ns: int) -> bool:

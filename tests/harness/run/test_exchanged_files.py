@@ -39,7 +39,7 @@ def test_a_cache_directory_in_the_project_is_an_exchange(tmp_path):
     assert ".cache/ids, which they all share here" in found["summary"]
 
 
-def run_beside_store(project, step):
+def run_beside_store(project, step, start="true"):
     """Run two more nodes, which repeat a shell command in the directory `common`."""
     (project / "common").mkdir()
     (project / "idle.sh").write_text(f"""
@@ -48,7 +48,7 @@ while sleep 0.3; do {step}; done
 """)
     services = f"""
 requests_to = ["keeper"]
-service.keeper.command = "{STORE} {{data}}"
+service.keeper.command = "sh -c '{start}; exec {STORE} {{data}}'"
 service.idle.command = "sh {{here}}/idle.sh"
 service.idle.replicas = 2
 """
@@ -64,6 +64,12 @@ service.idle.replicas = 2
 )
 def test_nodes_that_find_files_in_a_common_directory_are_unknown(tmp_path, step):
     found = run_beside_store(tmp_path, step)
+    assert found["outcome"] == "unknown", found["summary"]
+    assert "which they all share here" in found["summary"]
+
+
+def test_a_listing_during_a_slow_setup_hides_no_later_one(tmp_path):
+    found = run_beside_store(tmp_path, "date >>$(hostname).state; cat *.state", start="sleep 2")
     assert found["outcome"] == "unknown", found["summary"]
     assert "which they all share here" in found["summary"]
 
