@@ -95,7 +95,7 @@ class Run:
         self.audit = FaultVerifier(cluster, self.environment.active)
         self._factories = {
             **list_all_factories(),
-            "mark": load_user_nemesis_factory(f"{__name__}:Mark", False),
+            "mark": load_user_nemesis_factory(f"{__name__}:Mark"),
         }
         self._events = []
 
