@@ -18,6 +18,7 @@ from splitbrain.harness.suite.seeds import Turn, build_plan, iter_turns
 from tests.support import sessions
 
 SUITE = Path(__file__).parents[2] / "harness" / "test_promises.py"
+UUID = r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}"
 BROKEN = ("--nemesis=partition", "--seed=1", "--bug=AcknowledgesBeforeReplication")
 
 
@@ -72,9 +73,12 @@ def test_a_failed_seed_is_printed_once_with_its_place_and_is_repeated_by_lf(tmp_
     assert re.fullmatch(r"FAILED  Broken invariant: .*  \(simulated, seed \d+\)", title)
     assert re.search(r"^  Where: n\d, impl/.*\.py:\d+ in \w+: ", first.stdout, re.MULTILINE)
     assert re.search(r"^  Before: n\d set .*, at impl/.*\.py:\d+ in ", first.stdout, re.MULTILINE)
-    assert not re.search(r"[0-9a-f]{8}-[0-9a-f]{4}-", first.stdout)
     assert "unknown" not in first.stdout and len(first.stdout.splitlines()) <= 40
     stored = tmp_path / "store" / "latest"
+    node_ids = re.findall(rf"({UUID}) at ", (stored / "nodes" / "n1" / "log").read_text())
+    assert node_ids and not any(one in first.stdout for one in node_ids)
+    # A request may have an ID of its own, as that of a policy.
+    assert all(line.startswith("  For: ") for line in first.stdout.splitlines() if re.search(UUID, line))
     assert json.loads((stored / "violation.json").read_text())["rule"]
     assert "raise --" not in (stored / "report.html").read_text()
     assert all("Where: n" in (stored / name).read_text() for name in ("issue.md", "report.html"))
