@@ -47,7 +47,7 @@ from splitbrain.harness.faults.kinds import (
     RequestRecord,
     get_fault_kind,
 )
-from splitbrain.harness.faults.kinds.links import DROPPED
+from splitbrain.harness.faults.kinds.links import DROPPED, UNUSED_CLIENT_LINKS
 from splitbrain.harness.faults.kinds.record import PLANNED_FAULT, decode_leniently
 from splitbrain.harness.faults.operations import AWAIT_MOMENT, list_fault_operations
 from splitbrain.harness.faults.replayed import MISSED_FAULT, get_replayed_name, list_missed_faults
@@ -187,7 +187,13 @@ class FaultEffectiveness:
             return Verdict(checker=self.name, valid="valid", summary=summary, details=details)
         idle = [fault for fault in effective if _count_dropped(fault) == 0]
         spared = _describe_spared_services(effective)
-        if len(idle) == len(effective) and self._requested and self.needs_traffic and not cut_short:
+        is_client_idle = all(fault.record.hits_only_client for fault in idle)
+        needs_traffic = self.needs_traffic or is_client_idle  # no system works without its clients' messages
+        if len(idle) == len(effective) and self._requested and needs_traffic and not cut_short:
+            if is_client_idle:
+                return self._build_inadequate_test_verdict(
+                    f"No partition dropped a packet, so no fault was tested. {UNUSED_CLIENT_LINKS}", details
+                )
             advice = spared or "If they talk only rarely, raise --rate or --fault-duration."
             return self._build_inadequate_test_verdict(
                 "No partition dropped a packet: the separated nodes sent each other nothing, so no fault was "
@@ -232,7 +238,7 @@ class FaultEffectiveness:
             details[OVERTIME] = (
                 f"The faults needed {over_ns / 1e9:.0f} s, so the run went past its time limit."
             )
-        if acting := Counter(one.kind for one in effective if _count_dropped(one) != 0):
+        if acting := Counter(one.effect_name for one in effective if _count_dropped(one) != 0):
             listed = ", ".join(f"{kind} ({count:,})" for kind, count in acting.items())
             details[TESTED] = f"Faults that took effect: {listed}."
         failover = (
@@ -249,11 +255,11 @@ class FaultEffectiveness:
         notes += [_describe_traffic_without_errors(done), self._describe_faults_without_data(effective)]
         # No operation can begin during an image's crash.
         cut_short |= any(get_fault_kind(name).follows_run for name in acting)
+        is_client_hit = all(fault.record.client_links for fault in effective)
+        may_fail_over = len(self.servers) > 2 and self.expects_failover
         if not (begun or cut_short):
             notes.append("No operation began during a fault.")
-        elif (
-            not (served or cut_short or self.requests_to) and len(self.servers) > 2 and self.expects_failover
-        ):
+        elif not (served or cut_short or self.requests_to or is_client_hit) and may_fail_over:
             notes.append(
                 "No operation succeeded during the faults, and none of them left a majority connected for "
                 f"the {self.seconds:g} s that a failover may take{f' ({self.origin})' * bool(self.origin)}."
@@ -261,7 +267,8 @@ class FaultEffectiveness:
         if idle:
             cuts = sum(fault.kind_definition.cuts for fault in effective)
             which = "The partition" if cuts == 1 else f"{len(idle):,} of {cuts:,} partitions"
-            notes.append(f"{which} dropped no packet: the separated nodes sent each other nothing.")
+            ends = "the client and the nodes" if is_client_idle else "the separated nodes"
+            notes.append(f"{which} dropped no packet: {ends} sent each other nothing.")
         optional = {one for names in self.asked for one in names - kinds if one.startswith(OPTIONAL)}
         if unused := sorted(optional | diskless):
             notes.append(f"Never took effect: {', '.join(unused)}.")
@@ -405,6 +412,12 @@ class FaultEffectiveness:
         """
         if self.requests_to:
             yield "requests", self.requests_to
+            return
+        if fault.record.hits_only_client:
+            ends = {end for link in fault.record.client_links for end in link}
+            yield "hit", [node for node in self.nodes if node in ends]
+            if others := [node for node in self.nodes if node not in ends]:
+                yield "spared", others
             return
         if fault.record.cut is not None:
             down = state.dead | state.paused

@@ -1,7 +1,7 @@
 """Checks total availability: a running node serves its clients despite any network fault.
 
 Verifies
-    that every operation succeeded, as long as all faults were network faults.
+    that every operation succeeded, as long as all faults were on the links between nodes.
 
 Does not verify
     operations that end after any other fault has begun. A killed or paused node need not respond, and its
@@ -20,10 +20,17 @@ from __future__ import annotations
 import numpy as np
 
 from splitbrain.checkers._common import describe
-from splitbrain.harness.faults.operations import parse_fault_name
+from splitbrain.harness.faults.operations import list_fault_operations, parse_fault_name
 from splitbrain.harness.faults.timeline import find_first_non_link_fault
-from splitbrain.harness.history import OK, History
+from splitbrain.harness.history import OK, History, Op
 from splitbrain.harness.verdict import Evidence, Verdict
+
+
+def _find_first_excusing_fault(history: History) -> Op | None:
+    """Return the invocation of the first fault that may hit a node itself, or that has hit the client."""
+    on_client = (one.begun for one in list_fault_operations(history) if one.record.client_links)
+    faults = filter(None, (find_first_non_link_fault(history), *on_client))
+    return min(faults, key=lambda begun: begun.index, default=None)
 
 
 class TotalAvailability:
@@ -36,7 +43,7 @@ class TotalAvailability:
 
     def check(self, history: History) -> Verdict:
         operations = history.operations
-        other = find_first_non_link_fault(history)
+        other = _find_first_excusing_fault(history)
         end = len(history) if other is None else other.index
         scope = "" if other is None else f" before the first {parse_fault_name(other.f)}"
         judged = (operations.complete >= 0) & (operations.complete < end)

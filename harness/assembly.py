@@ -313,6 +313,7 @@ def probe_world_capabilities(world: World, nemesis: str) -> dict[str, Any]:
         or plan.images
         or holds_messages
         or plan.own_kinds
+        or any(fault.names_client for fault in plan.faults)
         or any(
             kind.depends_on_host or (find_action(kind) and kind.needs - world.capabilities) for kind in kinds
         )

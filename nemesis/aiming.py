@@ -23,6 +23,7 @@ from splitbrain.harness.faults.operations import (
 )
 from splitbrain.harness.faults.places import note_log_size
 from splitbrain.harness.faults.plan import SAME, SUCCESSOR, PlannedFault
+from splitbrain.harness.faults.shape import CLIENT_END
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.test import Environment, Nemesis
 from splitbrain.harness.worlds.instants import await_idle
@@ -114,7 +115,13 @@ class PlanNemesis:
 def _is_recorded(operation: Operation) -> bool:
     """Return whether a start repeats a fault whose moment and victims a scenario has recorded."""
     record = FaultRecord.decode(operation.value)
-    return record.moment is not None or record.nodes is not None
+    return any(one is not None for one in (record.moment, record.nodes, record.cut, record.links))
+
+
+def _list_hosts(environment: Environment) -> list[str]:
+    """Return the nodes, and the replicas of the services that get no faults."""
+    replicas = (host for hosts in environment.options.roles.services.values() for host in hosts)
+    return [*dict.fromkeys((*environment.cluster.nodes, *replicas))]
 
 
 def _replace_target(value: Any, old: Sequence[str], new: str) -> Any:
@@ -199,7 +206,8 @@ class AimedFault:
 
     async def _poll(self, environment: Environment, recent: RecentEvents) -> str | None:
         """Return the node at which the fault's moment has come, or None."""
-        words = self.fault.trigger.seen_on or self.fault.all_victims or ("all",)
+        victims = [word for word in self.fault.all_victims if word != CLIENT_END]  # it has no log
+        words = self.fault.trigger.seen_on or victims or ("all",)
         nodes, leader = self._list_nodes_at_place(environment, recent), None
         if nodes and not self.fault.trigger.seen_on:
             environment = targets.spare_nodes(environment, self.fault.kind)
@@ -269,11 +277,15 @@ class AimedFault:
             )
         if kind.aim_at_links:
             ends = LinkEnds(self._victims, None, targets.list_link_ends(environment))
+            if self._victims == [CLIENT_END]:  # this harms no host, so it spares none
+                ends = ends._replace(nodes=_list_hosts(environment))
             if fault.links:
                 ends = ends._replace(receivers=receivers[0], is_one_way=fault.links.is_one_way)
             value = kind.aim_at_links(value, ends)
         aimed = replace(environment, victims=self._victims)
         done = await self.nemesis.invoke(aimed, structs.replace(operation, value=value))
+        if CLIENT_END in self._victims:  # a later fault on the `same` victims needs nodes
+            self._victims = [node for node in list_victims(done) if node in environment.cluster.nodes]
         if "waited" in done:
             note["waited"] = round(waited + done["waited"], 9)
         separator = " to " if fault.links and fault.links.is_one_way else " and "
@@ -359,6 +371,8 @@ class AimedFault:
             pool = own or self._list_candidates(environment, role, leader)
             free = [node for node in pool if node not in group_by_node]
             environment.random.shuffle(free)
-            free.sort(key=lambda node: (not cluster.is_process_running(node), node != environment.one))
+            if role != CLIENT_END:
+                free.sort(key=lambda node: (not cluster.is_process_running(node), node != environment.one))
             group_by_node |= dict.fromkeys(free[: sizes.get(role)], number)
-        return [[node for node in cluster.nodes if group_by_node.get(node) == n] for n in range(len(groups))]
+        ends = (*cluster.nodes, CLIENT_END)
+        return [[end for end in ends if group_by_node.get(end) == n] for n in range(len(groups))]

@@ -20,6 +20,7 @@ from splitbrain.harness.faults.kinds.record import JITTER, PLANNED_FAULT, PLANNE
 from splitbrain.harness.faults.plan import FaultPlan, NemesisError, PlannedFault, Trigger
 from splitbrain.harness.generator import Generator, Operation, nanoseconds
 from splitbrain.harness.test import FaultSeries, Package
+from splitbrain.harness.worlds.capabilities import CLIENT_LINKS
 from splitbrain.nemesis import moments, planned
 from splitbrain.nemesis.aiming import AimedFault, PlanNemesis
 from splitbrain.nemesis.composition import compose
@@ -47,7 +48,10 @@ class FaultSource:
     @cached_property
     def package(self) -> Package:
         """The nemesis, and the times of the first round. Raises UnknownTarget."""
-        return self.draw_round(0)
+        package = self.draw_round(0)
+        if self.fault.hits_client_links:
+            return replace(package, capabilities=package.capabilities | {CLIENT_LINKS})
+        return package
 
     def draw_round(self, number: int) -> Package:
         """Return the package with the times of a round."""
@@ -119,7 +123,8 @@ def assign_timings(plan: FaultPlan, series: Sequence[FaultSeries], *, is_drawn: 
         if fault.until:
             return replace(one, timing="until")
         has_own_times = fault.every or fault.duration or fault.times or fault.trigger != Trigger()
-        may_add_faults = one.kind.isolates_nodes and not (has_own_times or fault.is_irregular or fault.links)
+        loses_nodes = one.kind.isolates_nodes and not (fault.links or fault.hits_client_links)
+        may_add_faults = loses_nodes and not (has_own_times or fault.is_irregular)
         is_run_open = not (has_run_times or plan.moment or plan.images)
         one = replace(one, may_test_availability=may_add_faults and is_run_open)
         # In a mixture, one kind of restart is as good as the next for seeing a recovery from them.

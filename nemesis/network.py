@@ -21,10 +21,11 @@ from typing import Any
 from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.faults.kinds import FaultId
 from splitbrain.harness.faults.kinds.links import SHAPED
+from splitbrain.harness.faults.shape import CLIENT_END
 from splitbrain.harness.generator import Operation, nanoseconds
 from splitbrain.harness.test import Environment, Package
 from splitbrain.harness.worlds import InjectionError, Link, Shape
-from splitbrain.harness.worlds.cluster import ShapedPacketCountingCluster
+from splitbrain.harness.worlds.cluster import ClientTrackingCluster, ShapedPacketCountingCluster
 from splitbrain.nemesis import effects, targets, values
 from splitbrain.nemesis.factory import build_package_of_kind
 from splitbrain.nemesis.link_parameters import parse_link_parameters
@@ -103,6 +104,8 @@ class _NetworkFaults:
             await self.count_shaped_packets(environment)
         for fault in ended:
             del self.running[fault]
+        if ended and all(one.has_missed_clients(environment) for one in ended.values()):
+            return {SHAPED: 0}
         if counts := [count for one in ended.values() if one.needs_packets for count in one.packet_counts]:
             return {SHAPED: sum(filter(None, counts)) or (None if None in counts else 0)}
         resets = sum(one.resets for one in ended.values())
@@ -126,6 +129,7 @@ class _RunningFault:
         """Whether the fault has no effect unless it meets a packet."""
         self.packet_counts: list[int | None] = []
         self._fault = fault
+        self._hits_only_client = False
         self._repeating: list[asyncio.Task[None]] = []
         self._hold = LinkMessageHolder(fault)
 
@@ -135,6 +139,7 @@ class _RunningFault:
         is_plain_hold = shape == Shape(held=True) and not repeats.flap_seconds
         shaped = {} if is_plain_hold or shape == Shape() else dict.fromkeys(links, shape)
         self.needs_packets = not repeats.reset_seconds
+        self._hits_only_client = bool(links) and all(CLIENT_END in link for link in links)
         await set_shapes(shaped)
         if is_plain_hold:
             await self._hold.start(environment, links)
@@ -159,6 +164,12 @@ class _RunningFault:
                 why = str(error) if isinstance(error, InjectionError) else describe_exception(error)
                 raise InjectionError(f"repeating the network fault failed: {why}")
         await self._hold.release(environment)
+
+    def has_missed_clients(self, environment: Environment) -> bool:
+        """Return whether the fault is only on the client's links, and no client has used those."""
+        cluster = environment.cluster
+        are_unused = isinstance(cluster, ClientTrackingCluster) and not cluster.has_used_client_links()
+        return self._hits_only_client and are_unused
 
     async def _reset_connections(self, environment: Environment, links: Sequence[Link]) -> None:
         self.resets += await environment.cluster.reset_tcp_connections(links)

@@ -1,4 +1,4 @@
-"""`partition`: cuts links between nodes. Clients can reach every node throughout."""
+"""`partition`: cuts links between nodes. Clients reach every node, unless a plan names their links."""
 
 from __future__ import annotations
 

@@ -21,6 +21,8 @@ from splitbrain.harness.faults.plan import (
     PlannedFault,
     is_role_or_position,
 )
+from splitbrain.harness.faults.requests import CLIENT
+from splitbrain.harness.faults.shape import CLIENT_END
 from splitbrain.nemesis.schedule import (
     CONSTANT,
     LEAD_IN,
@@ -46,9 +48,11 @@ def fit_plan_to_run(plan: FaultPlan, timing: FaultTiming, capabilities: frozense
     faults, ends = [*plan.faults], [*_iter_end_times(plan, timing.fault_seconds)]
     steps = 0.0
     for position, end in enumerate(ends):
-        if isinstance(fault := _replace_services_with_nodes(faults[position], timing), FaultOption):
+        fault = _replace_services_with_nodes(_resolve_client(faults[position], timing), timing)
+        if isinstance(fault, FaultOption):
             continue
-        victims = tuple(word for word in fault.words if word in timing.nodes or is_role_or_position(word))
+        named = _list_named_victims(fault, timing)
+        victims = tuple(word for word in fault.words if word in named or is_role_or_position(word))
         variants = tuple(word for word in fault.words if word not in victims)
         faults[position] = fault = structs.replace(fault, victims=victims, variants=variants)
         for key, why in _iter_mistakes(fault, timing, capabilities):
@@ -90,12 +94,40 @@ def _map_services_to_nodes(timing: FaultTiming) -> dict[str, tuple[str, ...]]:
     }
 
 
+def is_client_own_name(timing: FaultTiming) -> bool:
+    """Return whether the word `client` means the test's clients, because no node or service has that name."""
+    return CLIENT not in (*timing.nodes, *timing.roles.services)
+
+
+def _list_named_victims(fault: PlannedFault, timing: FaultTiming) -> tuple[str, ...]:
+    """Return the names that the fault can hit: the nodes, and for a fault on links the clients' end."""
+    return (*timing.nodes, CLIENT_END) if get_fault_kind(fault.kind).aim_at_links else (*timing.nodes,)
+
+
+def _resolve_client(fault: PlannedFault, timing: FaultTiming) -> PlannedFault:
+    """Replace the word `client` in a fault on links with `CLIENT_END`."""
+    if not (fault.names_client and is_client_own_name(timing) and get_fault_kind(fault.kind).aim_at_links):
+        return fault
+
+    def resolve(words: Sequence[str]) -> tuple[str, ...]:
+        parts = (part.split("+") for word in words for part in word.split(":"))  # an option has one word
+        return tuple("+".join(CLIENT_END if one == CLIENT else one for one in part) for part in parts)
+
+    links = fault.links
+    return structs.replace(
+        fault.to_planned_fault() if isinstance(fault, FaultOption) else fault,
+        victims=resolve(fault.victims),
+        variants=resolve(fault.variants),
+        links=links and Links(resolve(links.senders), resolve(links.receivers), links.is_one_way),
+    )
+
+
 def _replace_services_with_nodes(fault: PlannedFault, timing: FaultTiming) -> PlannedFault:
     """Make a fault that names a service, or a list such as `n1+n2`, hit all those nodes together."""
     services = _map_services_to_nodes(timing)
 
     def is_victim(word: str) -> bool:
-        return word in services or word in timing.nodes or is_role_or_position(word)
+        return word in (*services, *_list_named_victims(fault, timing)) or is_role_or_position(word)
 
     lists = {word: word.split("+") for word in fault.words if "+" in word}
     lists = {word: members for word, members in lists.items() if any(map(is_victim, members))}
@@ -205,7 +237,8 @@ def _iter_mistakes(
     known = [*roles, *timing.nodes]
     positions = {f"node-{mark}{number + 1}" for mark in ("", "#") for number in range(count)}
     for word in (*fault.all_victims, *fault.trigger.seen_on) if timing.nodes else ():
-        if word not in known and word not in positions:
+        is_client = word == CLIENT_END and word not in fault.trigger.seen_on
+        if word not in known and word not in positions and not is_client:
             where = key if word in fault.all_victims else "seen_on"
             choices = ", ".join(list_suggested_targets(roles, timing)) + describe_services(timing)
             yield where, f"this cluster has no {word!r}; there are {choices}"
@@ -215,7 +248,7 @@ def _iter_mistakes(
     if separates_target and ("all" in fault.victims or {*fault.victims} >= {*(timing.nodes or [""])}):
         yield key, "a partition separates its target from the other nodes; leave some out"
     if fault.links and (
-        both := {*fault.links.senders} & {*fault.links.receivers} & {*timing.nodes, "leader"}
+        both := {*fault.links.senders} & {*fault.links.receivers} & {*timing.nodes, "leader", CLIENT_END}
     ):
         yield (
             key,

@@ -3,7 +3,8 @@ connection, or kills the caller. Its variant `error` refuses all requests to its
 
 Each fault waits for the first request at its place. Unless the user names requests exactly, the faults take
 turns among those that have just been sent. Otherwise the most frequent one would get nearly all. The links
-take turns first, and then the requests of each.
+take turns first, and then the requests of each. Only the first fault on any request of the client hits the
+very next one, because a scripted test is about to send it.
 """
 
 from __future__ import annotations
@@ -27,13 +28,13 @@ from splitbrain.harness.generator import Operation
 from splitbrain.harness.records.options import Roles
 from splitbrain.harness.test import Environment, Package
 from splitbrain.harness.worlds import Link, make_unsupported_error
-from splitbrain.harness.worlds.capabilities import REQUEST_FAULTS
+from splitbrain.harness.worlds.capabilities import CLIENT_LINKS, REQUEST_FAULTS
 from splitbrain.harness.worlds.cluster import CallWatchingCluster
 from splitbrain.harness.worlds.links.refusals import ERRORS
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.effects import restart_nodes
 from splitbrain.nemesis.factory import build_package_of_kind
-from splitbrain.nemesis.planned import list_suggested_targets
+from splitbrain.nemesis.planned import is_client_own_name, list_suggested_targets
 from splitbrain.nemesis.schedule import FaultTiming, UnknownTarget, schedule_faults
 from splitbrain.nemesis.unblocking import unblock_clients
 from splitbrain.nemesis.values import RequestFaultValue
@@ -103,6 +104,7 @@ class RequestNemesis:
         self._actions, self._places = cycle(actions), places
         self._turns, self._given_turns = _Turns(), _Turns()
         self._armed: _ArmedFault | None = None
+        self._has_begun = False
 
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
         cluster = environment.cluster
@@ -127,6 +129,7 @@ class RequestNemesis:
                 victims = [node for node in victims if node not in spared]
             possible = [one for one in sorted(recent) if _list_links(environment, one, action, victims)]
             place = self._take_turn(environment, action, possible)
+        self._has_begun = True
         links = _list_links(environment, place, action, victims)
         unblocker = None
         if action != ERROR:
@@ -165,6 +168,8 @@ class RequestNemesis:
             return self._given_turns.take(action, self._places or [RequestPlace("*")], lambda _: 0.0)
         if self._places:
             given = self._given_turns.take(action, self._places, lambda _: 0.0)
+            if (given.request, given.caller) == ("*", CLIENT) and not self._has_begun:
+                return given
             names = sorted({one.request for one in recent if _is_within(environment, one, given)})
             if given.request in names or not names:  # the name of an HTTP request may itself end in *
                 return given
@@ -254,6 +259,12 @@ def list_request_ends(nodes: Sequence[str], roles: Roles) -> list[str]:
     return [*dict.fromkeys([*services, *nodes]), CLIENT]
 
 
+def _move_to_client(place: RequestPlace) -> RequestPlace:
+    if place.caller not in ("", CLIENT):
+        raise UnknownTarget(f"the target {CLIENT} is the caller; remove it, or `from {place.caller}`")
+    return place._replace(caller=CLIENT)
+
+
 def _compute_round_seconds(schedule: Sequence[Operation], timing: FaultTiming) -> float:
     """Return the length of the shortest fault, so that each fault has time for all errors."""
     times = [(operation.time or 0) / 1e9 for operation in schedule]
@@ -266,11 +277,14 @@ def build_request_package(
 ) -> Package:
     """Return the nemesis and schedule for faults on single requests.
 
-    Each of `timing.targets` is an action, an error or a victim. Raises UnknownTarget for any other word.
+    Each of `timing.targets` is an action, an error, a victim, or `client` as the caller. Raises UnknownTarget
+    for any other word.
     """
     roles = targets.filter_targets_by_cluster_size(nodes, *targets.PROCESS_TARGETS)
     *names, _ = list_request_ends(timing.nodes, timing.roles)
     words = [word for item in timing.targets for word in item.split(":")]
+    is_on_client = CLIENT in words and is_client_own_name(timing)
+    words = [word for word in words if not (is_on_client and word == CLIENT)]
     errors = [word for word in words if word.upper() in ERRORS and word not in names]
     words = [word for word in words if word not in errors]
     if errors and ERROR not in words:
@@ -283,7 +297,10 @@ def build_request_package(
     places = [RequestPlace.parse(text) for text in timing.place.split("|") if text]
     if not all(place.request for place in places):
         raise UnknownTarget("each `at` needs a request's name, or * for any")
-    if KILL_CALLER in words and any(place.caller == CLIENT for place in places):
+    if is_on_client:
+        places = [*map(_move_to_client, places or [RequestPlace("*")])]
+    has_client_caller = any(place.caller == CLIENT for place in places)
+    if KILL_CALLER in words and has_client_caller:
         raise UnknownTarget(f"a {CLIENT} cannot be killed; use reset")
     for end in (end for place in places for end in (place.caller, place.callee)):
         if names and end not in ("", CLIENT, *names):
@@ -306,12 +323,16 @@ def build_request_package(
         REQUEST.name,
         {"action": KILL_CALLER},
     )
-    if timing.nodes and not may_kill and KILL_CALLER not in words:
+    if is_on_client or (timing.nodes and not may_kill and KILL_CALLER not in words):
         actions = [action for action in actions if action != KILL_CALLER]
     schedule = schedule_faults(REQUEST.name, roles, own, random)
+    needs = {REQUEST_FAULTS}
+    # In a world without the clients' own links, `from client` still hits client libraries and programs.
+    if is_on_client or (has_client_caller and is_client_own_name(timing) and CLIENT_LINKS in capabilities):
+        needs.add(CLIENT_LINKS)
     return build_package_of_kind(
         name=REQUEST.name,
-        capabilities=frozenset({REQUEST_FAULTS}),
+        capabilities=frozenset(needs),
         nemesis=RequestNemesis(
             actions, places, [*map(str.upper, errors)], _compute_round_seconds(schedule, timing)
         ),

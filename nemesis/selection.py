@@ -74,6 +74,7 @@ def build_package(
         )
         series = assign_timings(plan, live.series, is_drawn=False)
         return replace(live, name=name, capabilities=live.capabilities | {DISK_JOURNAL}, series=series)
+    with_links = capabilities  # the client has a link even to a single node
     if nodes < 2:
         capabilities -= _LINK_CAPABILITIES
     if plan.is_empty:
@@ -116,7 +117,8 @@ def build_package(
         own = compute_own_timing(plan, fault, own)
 
         stream = f"{seed}/nemesis/{fault.kind}" if is_plain else f"{seed}/fault/{position}"
-        source = FaultSource(position, fault, factory, nodes, own, capabilities, stream, is_plain)
+        usable = with_links if fault.hits_client_links else capabilities
+        source = FaultSource(position, fault, factory, nodes, own, usable, stream, is_plain)
         try:
             return source, source.package
         except UnknownTarget as error:
@@ -132,8 +134,8 @@ def build_package(
     chosen: list[FaultSource] = []
     in_part: dict[str, str] = {}
     for one, package in starmap(schedule, faults):
-        kind, lacking = one.fault.kind, package.capabilities - capabilities
-        if nodes < 2 and lacking & _LINK_CAPABILITIES:
+        kind, lacking = one.fault.kind, package.capabilities - one.capabilities
+        if nodes < 2 and lacking & _LINK_CAPABILITIES and not one.fault.hits_client_links:
             skipped[kind] = "links need at least 2 nodes (--nodes)"
         elif lacking:
             why = describe_missing_capabilities(lacking, forbidden)

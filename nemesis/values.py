@@ -18,7 +18,7 @@ from splitbrain.harness.faults.file_calls import ERROR_ACTIONS, Action, Call
 from splitbrain.harness.faults.kinds import NetworkRecord, decode_record
 from splitbrain.harness.faults.kinds.record import list_fields
 from splitbrain.harness.faults.operations import is_fault_start, parse_fault_name
-from splitbrain.harness.faults.shape import NEEDS
+from splitbrain.harness.faults.shape import CLIENT_END, NEEDS
 from splitbrain.harness.faults.timeline import FAULTS as FAULTS
 from splitbrain.harness.worlds import CrashStep, DiskCondition, Shape, Skew
 from splitbrain.harness.worlds.links.refusals import ERRORS
@@ -89,10 +89,13 @@ class _NetworkOrder(_Order):
         return None
 
 
+_NO_PARAMETERS = frozenset({"raw", "nodes", "cut", "client_links"})
+
+
 def parse_link_shape(value: Mapping[str, Any]) -> Shape:
     """Return the loss, delay and other link properties that a network fault's value specifies. Raises
     ValueError for an invalid field."""
-    recorded = {field.encode_name for field in list_fields(NetworkRecord)} - {"raw", "nodes", "cut"}
+    recorded = {field.encode_name for field in list_fields(NetworkRecord)} - _NO_PARAMETERS
     fields = {name: item for name, item in value.items() if name not in recorded}
     if unknown := sorted(fields.keys() - NEEDS.keys()):
         known = ", ".join([*NEEDS, *FlapAndResetIntervals.__struct_fields__])
@@ -112,7 +115,9 @@ def find_required_capabilities(value: Mapping[str, Any]) -> frozenset[str]:
 
 def _describe_unknown_link(links: Iterable[tuple[str, str]], nodes: Collection[str]) -> str | None:
     for sender, receiver in links:
-        if sender == receiver or sender not in nodes or receiver not in nodes:
+        # The client also has links to the services that get no faults, which only the world knows.
+        is_known = CLIENT_END in (sender, receiver) or (sender in nodes and receiver in nodes)
+        if sender == receiver or not is_known:
             return f"there is no link from {sender} to {receiver}"
     return None
 
@@ -280,9 +285,11 @@ def list_victims(value: Any) -> list[str]:
     """Return the nodes that a fault with this explicit value hits.
 
     For a partition, they are the nodes of its smallest side. For a fault on links, they are the nodes
-    that all those links have in common.
+    that all those links have in common. For a fault on the client alone, they are its links' other ends.
     """
     record = decode_record("", value)
+    if record.hits_only_client:
+        return sorted({end for link in record.client_links for end in link} - {CLIENT_END})
     if record.cut:
         return min(list_partition_sides({*record.cut}), key=len, default=[])
     if record.links:

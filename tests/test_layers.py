@@ -64,7 +64,7 @@ LAYERS = {
         cluster.py
         fast_loop.py seccomp.py
         attempts.py capabilities.py catalogue.py endpoints.py services.py errors.py guarded.py instants.py
-        linux.py losses.py outside_hosts.py resources.py shapes.py signals.py skew.py
+        client_side.py linux.py losses.py outside_hosts.py resources.py shapes.py signals.py skew.py
         syscall_numbers.py
     """,
     "impl/": """

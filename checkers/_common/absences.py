@@ -4,8 +4,8 @@ Rules
 -----
 1. A node is *away* if it is dead, frozen, or cut off in both directions. The *rest* can all reach each other,
    and no fault of another sort is active.
-2. Faults cut only the links between nodes. Any other host, such as a spared proxy, still reaches both sides,
-   so it has promised nothing during a cut.
+2. A host that is no node, such as a spared proxy, still reaches both sides, so it has promised nothing during
+   a cut. Nor has any host during a fault on the client, whose library may need any node for any request.
 3. A node that is back from an earlier fault is *unsettled* until a client has seen it serve, or its time to
    recover is over. Unless the system can do without that node too, the promised time counts from then on.
 4. Nothing is promised after a change of the members, or a fault that no system has to survive: the history
@@ -67,6 +67,8 @@ def list_absences(period: Period, nodes: Sequence[str]) -> list[Absence]:
     """Return an absence for each group that is fully connected. A partition has one for each side."""
     state = period.state
     if state is None or not all(fault.kind_definition.isolates_nodes for fault in period.faults):
+        return []
+    if state.client_faults:
         return []
     # The others need not see a gracefully stopped node fail, but it is certainly dead.
     graceful = {fault.kind for fault in period.faults if fault.kind_definition.is_graceful}

@@ -55,6 +55,7 @@ class FailureOutlastsBound(Requirement):
             (one.completed, one)
             for one in reversed(list_fault_operations(faults))
             if one.is_start and one.completed is not None and one.kind.isolates_nodes
+            if not one.record.hits_only_client
         ]
         if not (untested and outages and starts):
             return None

@@ -11,6 +11,8 @@ from typing import Any, Literal
 
 import msgspec
 
+from splitbrain.harness.faults.requests import CLIENT
+from splitbrain.harness.faults.shape import CLIENT_END
 from splitbrain.harness.faults.timeline import OPTIONAL
 
 ROLES = ("leader", "next-leader", "follower", "one", "minority", "majority", "all", "datacenter")
@@ -127,6 +129,16 @@ class PlannedFault(msgspec.Struct, frozen=True):
     @property
     def all_victims(self) -> tuple[str, ...]:
         return (*self.links.senders, *self.links.receivers) if self.links else self.victims
+
+    @property
+    def names_client(self) -> bool:
+        """Whether the word `client` is among its targets. A node or a service may have that name too."""
+        return any(CLIENT in re.split("[:+]", word) for word in (*self.all_victims, *self.variants))
+
+    @property
+    def hits_client_links(self) -> bool:
+        """Whether it hits the links of the test's clients. That is known once the plan is fitted to a run."""
+        return CLIENT_END in self.all_victims
 
     @property
     def victim_key(self) -> str:

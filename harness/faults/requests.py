@@ -18,7 +18,7 @@ ERROR = "error"
 ALL_ACTIONS: Mapping[str, str] = {**ACTIONS, ERROR: "{} was refused with an error"}
 
 CLIENT = "client"
-"""The caller's name for the connections of a client library."""
+"""What users call the test's own clients, as a fault's target and as the caller of a request."""
 
 _HOUSEKEEPING = re.compile(r"STARTUP|HELLO|AUTH|CLIENT|INFO|PING|QUIT|gRPC /grpc\..*")
 _READ = re.compile(

@@ -9,6 +9,9 @@ from typing import Literal
 Link = tuple[str, str]
 """A directed link between two nodes: (sender, receiver)."""
 
+CLIENT_END = "the client"
+"""The end of a link that stands for all clients of a test. No node can have this name."""
+
 Protocol = Literal["", "tcp", "udp"]
 
 

@@ -13,6 +13,8 @@ Rules
    foreign history.
 5. A fault with a key lasts until a stop names it or its kind (`harness.active_faults`). One without a key
    lasts no longer than its effect: any operation that starts a node ends that node's kill.
+6. The client is no node. A fault on its links changes nothing that is known of the nodes, but they are not
+   known to get its requests (`ClusterFaultState.client_faults`).
 """
 
 from __future__ import annotations
@@ -41,6 +43,7 @@ from splitbrain.harness.faults.operations import (
     list_fault_operations,
     list_nemesis_operations,
 )
+from splitbrain.harness.faults.requests import CLIENT
 from splitbrain.harness.history import History, Op
 
 Link = tuple[str, str]
@@ -87,11 +90,13 @@ class ClusterFaultState:
     paused: frozenset[str] = frozenset()
     vague: frozenset[str] = frozenset()
     """The active kinds of fault whose victims and times the history does not record."""
+    client_faults: frozenset[str] = frozenset()
+    """The active kinds of fault that hit the client's links."""
 
     @property
     def is_fault_free(self) -> bool:
         """Whether no fault is active."""
-        return not (self.cut or self.dead or self.paused or self.vague)
+        return not (self.cut or self.dead or self.paused or self.vague or self.client_faults)
 
     def list_running_nodes(self, nodes: Iterable[str]) -> list[str]:
         return [node for node in nodes if node not in self.dead and node not in self.paused]
@@ -149,6 +154,11 @@ class Fault:
     def kind_definition(self) -> FaultKind:
         """What this type of fault does to a cluster."""
         return get_fault_kind(self.kind).refine(self.record)
+
+    @property
+    def effect_name(self) -> str:
+        """The name under which it counts as tested. A cut of the client alone tests no partition of nodes."""
+        return f"{self.kind}:{CLIENT}" if self.record.hits_only_client else self.kind
 
     @property
     def key(self) -> int | str | None:
@@ -238,9 +248,8 @@ class _StateTrace:
             self._unkeyed = after
             return True
         if operation.is_start:  # its nodes stay hit, whatever else it has restarted
-            own = ClusterFaultState(
-                0, 0, after.cut, after.dead | before.dead, after.paused | before.paused, after.vague
-            )
+            dead, paused = after.dead | before.dead, after.paused | before.paused
+            own = replace(after, begin_ns=0, end_ns=0, dead=dead, paused=paused)
             self._keyed[fault] = own
             self._holders[own] += 1
         started = {*record.restarted}
@@ -259,8 +268,9 @@ class _StateTrace:
         )
         for one in self._holders:
             cut, dead, paused, vague = cut | one.cut, dead | one.dead, paused | one.paused, vague | one.vague
+        client_faults = self._unkeyed.client_faults.union(*(one.client_faults for one in self._holders))
         return ClusterFaultState(
-            begin_ns, begin_ns, cut, dead, paused - dead if self._keyed else paused, vague
+            begin_ns, begin_ns, cut, dead, paused - dead if self._keyed else paused, vague, client_faults
         )
 
 
@@ -451,7 +461,11 @@ def compute_state_after(current: ClusterFaultState, operation: FaultOperation) -
     cut = frozenset(record.cut or ()) if kind.cuts else current.cut
     nodes, restarted = frozenset(record.nodes or ()), frozenset(record.restarted)
     dead, paused, vague = current.dead - restarted, current.paused - restarted, current.vague
-    vague = vague | {kind.name} if starts and not kind.victims_known else vague - {kind.name}
+    is_vague = starts and not (kind.victims_known or record.hits_only_client)
+    vague = vague | {kind.name} if is_vague else vague - {kind.name}
+    client_faults = current.client_faults - {kind.name}
+    if starts and record.client_links:
+        client_faults |= {kind.name}
     if starts and kind.kills:
         dead, paused = dead | nodes, paused - nodes
     elif kind.pauses:
@@ -461,7 +475,9 @@ def compute_state_after(current: ClusterFaultState, operation: FaultOperation) -
         dead, paused = frozenset() if kind.stop_starts == "all" else dead - nodes, paused - nodes
     elif starts and record.killed_leader is not None:
         paused -= {record.killed_leader}
-    return ClusterFaultState(operation.completed.time, current.end_ns, cut, dead, paused, vague)
+    return ClusterFaultState(
+        operation.completed.time, current.end_ns, cut, dead, paused, vague, client_faults
+    )
 
 
 def find_last_heal_time_ns(history: History) -> int | None:

@@ -21,7 +21,8 @@ and format 2 no responses, and no `fault_id`, which tells overlapping faults apa
 `ended_nodes`, `acts_like` or `failed` in faults, no `phase` or `overdue` in checks, and no `trickle`.
 Format 4 has `exits` only in the fault `terminate`. Format 5 has no function `control` of the nemesis, and no
 `is_deciding` in checks. Format 6 has no fault `silent-kill`, no `has_missed_data` or `has_synced` in
-power cuts, and no `leaders` in `script-end`. Format 7 has no `unreached` in power cuts."""
+power cuts, and no `leaders` in `script-end`. Format 7 has no `unreached` in power cuts, and no links of the
+client."""
 TRACE = 1
 """protocol.jsonl. test.json holds its version too."""
 VIOLATION = 1

@@ -140,7 +140,8 @@ class FaultVerifier:
 
         Return None if it ends no cut, or if the world cannot count.
         """
-        ends_cut = self._cut and get_fault_kind(parse_fault_name(f)).cuts
+        has_cut = any(kind.cuts and record.all_links for kind, record in self._lasting.values())
+        ends_cut = has_cut and get_fault_kind(parse_fault_name(f)).cuts
         if not (ends_cut and isinstance(self._cluster, PacketCountingCluster)):
             return None
         try:

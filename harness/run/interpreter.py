@@ -65,6 +65,7 @@ from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refu
 from splitbrain.harness.test import Client
 from splitbrain.harness.worlds import InjectionError, SetupError
 from splitbrain.harness.worlds.attempts import ATTEMPT, OperationAttempt
+from splitbrain.harness.worlds.client_side import act_as_client
 from splitbrain.harness.worlds.fast_loop import convert_real_to_loop_seconds
 from splitbrain.harness.worlds.instants import VirtualTimeLoop, await_idle
 
@@ -499,7 +500,7 @@ class Interpreter:
                         ATTEMPT.set(attempt := OperationAttempt())
                     timeout.seconds = self.operation_timeout
                     try:
-                        with timeout:
+                        with timeout, act_as_client():
                             ended = "ok", await client.invoke(operation), None, None, None
                     except Exception as error:
                         ended, usable = self._classify_client_error(node, operation, error, timeout.seconds)
@@ -575,7 +576,8 @@ class Interpreter:
         """
         try:
             async with asyncio.timeout(self.operation_timeout):
-                return await self._open_client(node), None
+                with act_as_client():
+                    return await self._open_client(node), None
         except TimeoutError as error:
             return None, f"no client: {error}" if str(
                 error

@@ -7,7 +7,7 @@ Rules
    requests.
 2. A takeover is awaited if the lost node has replicas that can go on without it, and it may have been the
    leader. After the loss of several nodes, it is awaited only if it is promised, or the user has named them.
-   It is not awaited if the system declares that it has no failover.
+   It is not awaited if the system declares that it has no failover, or if the client is cut off too.
 3. An awaited takeover from one node is *required*. Without one by the bound, the run is `unknown`.
 4. A fault that a promise of availability covers lasts until that promise is kept or broken. A broken one is
    watched until load cannot explain it, because its reruns share the processors.
@@ -83,6 +83,8 @@ class Loss:
         test: Test, kind: FaultKind, record: FaultRecord, leader: str | None, fault: PlannedFault
     ) -> Loss:
         """Return the loss of a start with this record. `leader` was known before it."""
+        if record.client_links:  # the clients might not see a takeover
+            return Loss()
         options, roles, promise = test.options, test.options.roles, test.options.roles.available
         down = frozenset(record.nodes or () if kind.kills or kind.pauses else ())
         state = ClusterFaultState(0, 0, cut=frozenset(record.cut or ()), dead=down)

@@ -179,6 +179,8 @@ class TurnTaker:
         return has_new_leader or not self._may_need_takeover(series)
 
     def _may_need_takeover(self, series: FaultSeries) -> bool:
+        if series.fault.hits_client_links:
+            return False
         test, roles = self._test, self._test.options.roles
         has_leader = roles.has_majority and roles.has_replicas and not test.workload.is_passive
         may_hit_leader = series.aims_at_leader or (has_leader and not series.fault.words)

@@ -23,10 +23,11 @@ from splitbrain.harness.assembly import (
     new_test_record,
     probe_world_capabilities,
 )
-from splitbrain.harness.faults.kinds import KILL, KINDS
+from splitbrain.harness.faults.kinds import KILL, KINDS, RequestRecord, decode_record
 from splitbrain.harness.faults.operations import is_fault_start, parse_fault_name
 from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.faults.replayed import name_fault, require_fault
+from splitbrain.harness.faults.requests import CLIENT, RequestPlace
 from splitbrain.harness.generator import Operation, nanoseconds
 from splitbrain.harness.generator.core import identify_fault
 from splitbrain.harness.records import formats
@@ -175,8 +176,18 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
         kinds = {fault.kind for fault in self.faults} | ({KILL.name} if self.left_out else set())
         kinds |= {parse_fault_name(step.f) for step in self.script.all_steps} if self.script else set()
         if self.own_kinds and kinds - KINDS.keys():
-            return ",".join([*self.own_kinds, *sorted(kinds & KINDS.keys())])
-        return ",".join(sorted(kinds)) or "none"
+            return ",".join([*self.own_kinds, *map(self._format_kind, sorted(kinds & KINDS.keys()))])
+        return ",".join(map(self._format_kind, sorted(kinds))) or "none"
+
+    def _format_kind(self, kind: str) -> str:
+        """Name the client if a fault of this kind hits it, so that the world gives it links of its own."""
+        steps = (*self.faults, *(self.script.all_steps if self.script else ()))
+        for record in (decode_record(kind, one.value) for one in steps if one.f == f"start-{kind}"):
+            if record.client_links:
+                return f"{kind}:{CLIENT}"
+            if isinstance(record, RequestRecord) and RequestPlace.parse(record.place or "").caller == CLIENT:
+                return f'{kind}[at="request:* from {CLIENT}"]'
+        return kind
 
     def require_known_faults(self, test: Test) -> None:
         """Raise NemesisError for a fault that none of `own_kinds` performs. Only their code can tell."""

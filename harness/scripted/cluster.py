@@ -18,6 +18,7 @@ from splitbrain.harness.errors import Indeterminate, Refused
 from splitbrain.harness.faults.kinds import KILL, NETWORK, PARTITION, PAUSE, get_fault_kind
 from splitbrain.harness.faults.operations import SCRIPT_CALL
 from splitbrain.harness.faults.plan import Links, NemesisError, PlannedFault
+from splitbrain.harness.faults.requests import CLIENT
 from splitbrain.harness.history import History
 from splitbrain.harness.scripted.addresses import Address, Addresses
 from splitbrain.harness.scripted.checking import CheckFailed
@@ -127,9 +128,12 @@ class ScriptedCluster:
         the cluster cannot have the fault. One that has no effect fails the test, unless it has
         `optional=true`.
 
-        Faults on disks, system calls, requests, goroutines and addresses are set up before the nodes start,
-        if a string in the test's file begins with their name. Otherwise declare them, as in the keyword
-        `faults=["power"]`.
+        The target `client` is the test itself: "partition:client", "network:client:latency" or
+        "request:reset:client". It has all connections of `client`, `request` and `address`, and of the load.
+
+        Faults on disks, system calls, requests, goroutines, addresses and the client are set up before the
+        nodes start, if a string in the test's file names them. Otherwise declare them, as in the keyword
+        `faults=["power", "partition:client"]`.
         """
         __tracebackhide__ = True
         with _convert_to_value_error():
@@ -159,13 +163,17 @@ class ScriptedCluster:
             self.wait_until(lambda: self._session.query(is_complete), timeout=bound)
 
     def isolate(self, *nodes: str) -> ActiveFault:
-        """Cut these nodes off from all others. They still reach each other, and the test still reaches
-        them."""
+        """Cut these nodes off from all others. They still reach each other, and the test still reaches them.
+
+        "client" is the test itself, here and in `partition` and `slow`.
+        """
         __tracebackhide__ = True
-        if not (others := self.others(*nodes)):
+        if nodes == (CLIENT,):
+            return self._inject(aim(PARTITION, nodes))
+        if not (others := self._list_other_ends(nodes)):
             raise ValueError(
-                f"there is no other node to cut {', '.join(nodes)} off from, and the test always reaches "
-                "every node; use pause() to make one stop answering"
+                f"there is no other node to cut {', '.join(nodes)} off from; use isolate({CLIENT!r}) to cut "
+                "the test off, or use pause() to make a node stop answering"
             )
         return self.partition(nodes, others)
 
@@ -174,7 +182,7 @@ class ScriptedCluster:
         __tracebackhide__ = True
         sides = [(group,) if isinstance(group, str) else tuple(group) for group in groups]
         for side in sides:
-            self._check_nodes(side)
+            self._check_link_ends(side)
         if len(sides) < 2 or len(set().union(*sides)) != sum(map(len, sides)):
             raise ValueError(
                 f"a partition needs two or more groups without a common node, not {[*map(list, sides)]}; "
@@ -186,9 +194,23 @@ class ScriptedCluster:
     def slow(self, *nodes: str, seconds: float = 0.2) -> ActiveFault:
         """Delay every packet between this group and the other nodes. If there are none, delay all packets."""
         __tracebackhide__ = True
-        others = self.others(*nodes)
+        variants = (f"latency_ms={1000 * seconds:f}",)
+        if nodes == (CLIENT,):
+            return self._inject(aim(NETWORK, nodes, variants=variants))
+        others = self._list_other_ends(nodes)
         links = Links(nodes, tuple(others)) if others else None
-        return self._inject(aim(NETWORK, links=links, variants=(f"latency_ms={1000 * seconds:f}",)))
+        return self._inject(aim(NETWORK, links=links, variants=variants))
+
+    def _list_other_ends(self, ends: Collection[str]) -> list[str]:
+        __tracebackhide__ = True
+        self._check_link_ends(ends)
+        return [node for node in self.nodes if node not in ends]
+
+    def _check_link_ends(self, ends: Collection[str]) -> None:
+        __tracebackhide__ = True
+        nodes = [end for end in ends if end != CLIENT]
+        if nodes or not ends:
+            self._check_nodes(nodes)
 
     def heal(self) -> None:
         """Undo all faults, except that killed and paused nodes stay so."""
@@ -390,8 +412,8 @@ class ScriptedCluster:
                     assert response.status == 200
 
         The result is a tuple of `host` and `port`, and "host:port" as a string. It is on loopback, admits
-        only your user, and survives restarts. Partitions do not affect it. From now on, this process can also
-        follow the nodes' own addresses and names over TCP, and `no_proxy` lists them.
+        only your user, and survives restarts. Only partitions of `client` affect it. From now on, this
+        process can also follow the nodes' own addresses and names over TCP, and `no_proxy` lists them.
 
         A killed node refuses connections, and a paused one hangs. A subprocess can use only the returned
         address, and gets a reset instead of a refusal. The same holds for Go code. Close your clients before

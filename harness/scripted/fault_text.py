@@ -30,6 +30,12 @@ _SCHEDULE_SECONDS = 20.0
 """The length of the schedule that a nemesis draws. A test takes only its first fault."""
 _TRIGGER_SECONDS = 30.0
 _KIND_IN_TEXT = re.compile(rf"""["',]\s*({"|".join(KINDS)})["':\[,]""")
+_CLIENT_IN_TEXT = re.compile(
+    r"""["',]\s*(?:partition|network|request)[:\[].*\bclient\b(?![.(])"""
+    r"""|\.(?:isolate|partition|slow)\((?:.*|[^)]*)["']client["']"""
+)
+CLIENT_FAULT = "partition:client"
+"""A fault whose set-up serves all faults on the client's links."""
 _MESSAGE_ORDER = "message order"
 
 
@@ -93,9 +99,13 @@ def build_nemesis(
 
 
 def find_named_kinds(files: Iterable[Path]) -> list[str]:
-    """Return the kinds of fault that begin a string in the files, if these call `fault` at all."""
+    """Return the kinds of fault that begin a string in the files, if these call `fault` at all.
+
+    `CLIENT_FAULT` follows them if a fault seems to name the client.
+    """
     source = "".join(line for file in files for line in linecache.getlines(str(file)))
-    return sorted({*_KIND_IN_TEXT.findall(source)}) if ".fault(" in source else []
+    kinds = sorted({*_KIND_IN_TEXT.findall(source)}) if ".fault(" in source else []
+    return [*kinds, CLIENT_FAULT] if _CLIENT_IN_TEXT.search(source) else kinds
 
 
 def list_declared_faults(value: object) -> list[str]:

@@ -14,11 +14,13 @@ from msgspec import structs
 from splitbrain.harness.faults.kinds import KILL, PAUSE, FaultKind
 from splitbrain.harness.faults.operations import is_fault_start
 from splitbrain.harness.faults.plan import Links, NemesisError, PlannedFault
-from splitbrain.harness.scripted.fault_text import build_nemesis
+from splitbrain.harness.scripted.fault_text import CLIENT_FAULT, build_nemesis
 from splitbrain.harness.scripted.nemesis import PendingOperation
 from splitbrain.harness.scripted.session import Session
 from splitbrain.harness.test import Nemesis, Package
 from splitbrain.harness.worlds import CAPABILITIES, InjectionError, WorldWithLazyFaultSetup
+from splitbrain.harness.worlds.capabilities import CLIENT_LINKS
+from splitbrain.harness.worlds.netns.cluster import Netns
 from splitbrain.nemesis.values import list_victims
 
 
@@ -26,7 +28,7 @@ class ActiveFault:
     """A fault that has taken effect. As a context manager, it is undone when the block ends."""
 
     nodes: tuple[str, ...] = ()
-    """The nodes that it has hit."""
+    """The nodes that it has hit. For a fault on the client alone, those at the other end of its links."""
 
     def __init__(self, faults: InjectedFaults, session: Session) -> None:
         self._faults, self._session = faults, session
@@ -120,9 +122,10 @@ class InjectedFaults:
         capabilities = session.faults.environment.result().cluster.capabilities
         forbidden = dict(session.record.forbidden)
         if isinstance(session.world, WorldWithLazyFaultSetup) and fault.kind not in session.prepared_kinds:
-            declare = f"add faults=[{fault.kind!r}] to the marker or to start_cluster()"
-            advice = f"this fault is set up before the nodes start, so {declare}"
-            forbidden = dict.fromkeys(CAPABILITIES.keys() - capabilities, advice) | forbidden
+            missing = CAPABILITIES.keys() - capabilities - {CLIENT_LINKS}
+            forbidden = dict.fromkeys(missing, _advise_declaration(fault.kind)) | forbidden
+        if isinstance(session.world, Netns):
+            forbidden.setdefault(CLIENT_LINKS, _advise_declaration(CLIENT_FAULT))
         named = structs.replace(fault, name=str(next(self._numbers)))
         package = build_nemesis(named, session.test, session.record, capabilities, forbidden)
         kind = package.series[0].kind
@@ -142,6 +145,11 @@ class InjectedFaults:
             injection := Injection(owner, series.kind, series.key, list_victims(done), nemesis)
         )
         return injection.nodes
+
+
+def _advise_declaration(text: str) -> str:
+    declare = f"add faults=[{text!r}] to the marker or to start_cluster()"
+    return f"this fault is set up before the nodes start, so {declare}"
 
 
 def aim(

@@ -23,6 +23,7 @@ from splitbrain.harness.scripted.session import Session
 from splitbrain.harness.scripted.timeouts import time_out_in_minority
 from splitbrain.harness.systems.support.http import HttpResponse
 from splitbrain.harness.test import Environment
+from splitbrain.harness.worlds.client_side import act_as_client
 
 _SHOWN_MAX = 1000
 _VALUE_BYTES_MAX = 1 << 16
@@ -197,7 +198,8 @@ def send_request(session: Session, request: Request, work: ClusterAction) -> Any
         shorter = nullcontext() if is_fixed else time_out_in_minority(environment, request.node)
         try:
             async with asyncio.timeout(timeout), shorter:
-                result = await work(environment)
+                with act_as_client():
+                    result = await work(environment)
         except TimeoutError:
             failure = Indeterminate(f"no answer within {timeout:g} s")
         except Exception as error:

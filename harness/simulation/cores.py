@@ -66,6 +66,8 @@ class CoreFailure(msgspec.Struct):
 
 def list_core_faults(plan: FaultPlan) -> tuple[str, ...]:
     """Return the simulators' names for the plan's faults, or () if one of them has none."""
+    if any(fault.names_client for fault in plan.faults):
+        return ()
     names = set()
     for kind in map(get_fault_kind, plan.kinds):
         if not kind.isolates_nodes:

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 
 GOROUTINE_HOLD = "goroutine hold"
 REQUEST_FAULTS = "request faults"
+CLIENT_LINKS = "client links"
 SILENT_KILL = "silent kill"
 NEW_ADDRESS = "new address"
 DISK_JOURNAL = "disk journal"
@@ -55,5 +56,6 @@ CAPABILITIES: Mapping[str, str] = {
     GOROUTINE_HOLD: "hold a goroutine, which needs --world=netns on x86-64",
     DISK_JOURNAL: "record the changes to a node's disk, which needs --world=netns and /dev/fuse",
     REQUEST_FAULTS: "hit a single request, which needs --world=netns or docker",
+    CLIENT_LINKS: "give the test's clients links of their own, which needs --world=netns or sim",
 }
 """Every capability that a world can declare, with its description."""

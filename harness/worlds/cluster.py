@@ -321,7 +321,9 @@ class Cluster(Protocol):
     async def connect(
         self, factory: Callable[[], asyncio.Protocol], node: str, port: int
     ) -> tuple[asyncio.Transport, asyncio.Protocol]:
-        """Open a TCP connection from the harness to a port of the node. Network faults do not affect it.
+        """Open a TCP connection from the harness to a port of the node.
+
+        No network fault affects it, except that one on `client` hits the connections of a workload's clients.
 
         Like `loop.create_connection`, returns the transport and the protocol that `factory` created. Raises
         OSError if connecting fails, and ConnectionRefusedError if nothing listens. There is no timeout.
@@ -334,8 +336,8 @@ class Cluster(Protocol):
         """Create the client `factory(*arguments)` inside the cluster's network, and return a proxy for it.
 
         Use this for client libraries that open their own sockets. Inside the network, both `address` and the
-        addresses that the system advertises are reachable. Network faults do not affect the client, unless
-        `at` names a node, whose links the client then shares.
+        addresses that the system advertises are reachable. Network faults affect the client as they do
+        `connect`, unless `at` names a node, whose links the client then shares.
 
         Every public method of the proxy is a coroutine function, even if the client's method blocks.
         `factory` must be an importable class or function, and arguments and results must be picklable. The
@@ -414,6 +416,15 @@ class ShapedPacketCountingCluster(Protocol):
 
     async def take_shaped_packet_count(self) -> int | None:
         """Return how many of the system's packets were shaped since the last call, or None if unknown."""
+        ...
+
+
+@runtime_checkable
+class ClientTrackingCluster(Protocol):
+    """A cluster whose clients may bypass their links, as by running a command on a node."""
+
+    def has_used_client_links(self) -> bool:
+        """Return whether a client has had a connection, or a process, that a fault on `client` can hit."""
         ...
 
 

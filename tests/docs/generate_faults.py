@@ -19,7 +19,14 @@ from splitbrain.harness.worlds.ssh import cluster as ssh
 from splitbrain.nemesis.catalogue import list_all_factories
 
 PAGE = Path(__file__).parents[2] / "docs/reference/faults.md"
-VARIANTS = ("network:held", "network:resets", "disk:stalled")
+VARIANTS = (
+    "network:held",
+    "network:resets",
+    "disk:stalled",
+    "partition:client",
+    "network:client",
+    "request:client",
+)
 
 
 def list_capabilities():

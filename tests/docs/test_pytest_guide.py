@@ -2,6 +2,7 @@
 
 import inspect
 import re
+import shutil
 import textwrap
 
 import pytest
@@ -9,6 +10,7 @@ import pytest
 from splitbrain import ScriptedCluster, start_cluster
 from splitbrain.harness.simulation import strategies
 from splitbrain.harness.store import read_results
+from splitbrain.harness.systems.zookeeper import adapter as zookeeper
 from tests.support.commands import PYTEST, ROOT, require_programs, run
 
 GUIDE = ROOT / "docs/how-to/pytest.md"
@@ -19,7 +21,7 @@ def list_blocks(page, language="python"):
     return re.findall(rf"^```{language}\n(.*?)^```", page.read_text(), re.M | re.S)
 
 
-REDIS, MACHINE, PROMISE = list_blocks(GUIDE)
+REDIS, KAZOO, MACHINE, PROMISE = list_blocks(GUIDE)
 SHARED = """
 import pytest
 
@@ -81,6 +83,20 @@ def test_redis_loses_the_write(tmp_path):
     assert "Lost write" in output and "1 failed" in output, output
     output = run_example(tmp_path, REDIS.replace("cluster.check()", ""))
     assert re.search("(?s)allowed exception: Not promised.*Lost write.*1 passed", output), output
+
+
+@nightly
+@pytest.mark.usefixtures("real_processes")
+def test_a_session_of_zookeeper_expires_only_if_its_client_is_cut_off(tmp_path):
+    pytest.importorskip("kazoo")
+    if shutil.which(zookeeper.SCRIPT) is None or shutil.which("java") is None:
+        pytest.skip("zookeeper is not installed")
+    assert len(KAZOO.splitlines()) <= 15
+    output = run_example(tmp_path, KAZOO)
+    assert "1 passed" in output, output
+    cut_from_other_server = KAZOO.replace('"client", "n1"', '"client", "n3"').replace("=20", "=8")
+    output = run_example(tmp_path, cut_from_other_server)
+    assert "LockTimeout" in output and "1 failed" in output, output
 
 
 def test_the_short_examples_pass_in_the_simulator(tmp_path):

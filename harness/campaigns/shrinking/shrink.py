@@ -395,7 +395,7 @@ def _reduce_fault_targets(state: Shrinker) -> None:
     for position, fault in enumerate(state.best.faults):
         record = decode_record(fault.kind, fault.value)
         for name, targets in (("cut", record.cut), ("nodes", record.nodes), ("links", record.links)):
-            if len(targets or ()) > 1:
+            if targets is not None and len(fault.value[name]) > 1:  # the value also has the client's links
                 _drop_fault_targets(state, position, name)
         if isinstance(record, ClockRecord):
             for node in record.clocks or ():

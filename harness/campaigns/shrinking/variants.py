@@ -124,7 +124,7 @@ def _copy_value_without_nodes(value: Any, gone: Collection[str]) -> Any:
 
 def _has_target(step: ScriptStep) -> bool:
     record = step.record
-    return bool(record.aimed_nodes or record.cut or record.links)
+    return bool(record.aimed_nodes or record.all_links)
 
 
 def _iter_variants_with_shorter_trial(best: Scenario) -> Iterator[Scenario]:

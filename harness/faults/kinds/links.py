@@ -10,10 +10,14 @@ import msgspec
 from splitbrain.harness.faults.kinds.base import FaultKind, LinkEnds
 from splitbrain.harness.faults.kinds.narration import Narration, join_words
 from splitbrain.harness.faults.kinds.record import FaultRecord
-from splitbrain.harness.faults.shape import NEEDS, Link, Shape
-from splitbrain.harness.faults.wording import list_sides
+from splitbrain.harness.faults.shape import CLIENT_END, NEEDS, Link, Shape
+from splitbrain.harness.faults.wording import format_nodes, list_sides
 
 DROPPED, SHAPED = "dropped", "shaped"
+
+UNUSED_CLIENT_LINKS = (
+    "No client used its links during the fault. Commands on nodes and Maelstrom's requests bypass them."
+)
 
 
 class PartitionRecord(FaultRecord, frozen=True, kw_only=True):
@@ -25,23 +29,33 @@ class PartitionRecord(FaultRecord, frozen=True, kw_only=True):
     cut, and a fault those of its whole time, including what overlapping partitions dropped."""
 
     def narrate(self, narration: Narration) -> str | None:
-        if not self.cut:
+        if not (cut := self.all_links):
             return None
-        if len(sides := sorted(list_sides(narration.nodes, self.cut), key=len)) == 2:
+        if len(sides := self._list_sides(narration.nodes)) == 2:
             return (
                 f"{narration.name_passive(sides[0])} cut off from {narration.name(sides[1])} "
                 f"{narration.period} (all packets between them were dropped)"
             )
-        is_one_way = {*self.cut}.isdisjoint((receiver, sender) for sender, receiver in self.cut)
+        is_one_way = {*cut}.isdisjoint((receiver, sender) for sender, receiver in cut)
         rest = ", but not those in the other direction" if is_one_way else ""
-        return f"{narration.period}, the network dropped all packets {narration.name_links(self.cut)}{rest}"
+        return f"{narration.period}, the network dropped all packets {narration.name_links(cut)}{rest}"
 
     def describe_step(self) -> str | None:
-        if not self.cut:
+        if not self.all_links:
             return None
-        if sides := list_sides((), self.cut):
-            return "partition " + " from ".join(", ".join(side) for side in sorted(sides, key=len))
-        return f"drop all packets {Narration().name_links(self.cut)}"
+        if sides := self._list_sides(()):
+            return "partition " + " from ".join(", ".join(side) for side in sides)
+        return f"drop all packets {Narration().name_links(self.all_links)}"
+
+    def describe_briefly(self) -> str | None:
+        if not self.client_links or len(sides := self._list_sides(())) != 2:
+            return None
+        return f"partition of {' from '.join(map(format_nodes, sides))}"
+
+    def _list_sides(self, nodes: Sequence[str]) -> list[list[str]]:
+        """Return the sides, first the client's or the smallest. A client's cut need not divide `nodes`."""
+        sides = list_sides(() if self.client_links else nodes, self.all_links)
+        return sorted(sides, key=lambda side: (CLIENT_END not in side, len(side)))
 
 
 class NetworkRecord(FaultRecord, frozen=True, kw_only=True):
@@ -74,22 +88,23 @@ class NetworkRecord(FaultRecord, frozen=True, kw_only=True):
         if self.links is None:
             return super().describe_effect(nodes)
         try:
-            return f"{self._describe_shape(self.shape)} on {_format_links(nodes, self.links)}"
+            return f"{self._describe_shape(self.shape)} on {_format_links(nodes, self.all_links)}"
         except ValueError:
             return None
 
     def narrate(self, narration: Narration) -> str | None:
-        if not self.links or not (effects := self._list_effects()):
+        if not self.all_links or not (effects := self._list_effects()):
             return None
-        text = f"{narration.period}, the network {narration.name_links(self.links)} {join_words(effects)}"
+        text = f"{narration.period}, the network {narration.name_links(self.all_links)} {join_words(effects)}"
         if self.flap_seconds:
             text += f", switching between this and normal every {self.flap_seconds:g} s"
         return text + ", but no traffic was affected" * (not self.has_taken_effect)
 
     def describe_step(self) -> str | None:
-        if not self.links or not self._list_effects():
+        if not self.all_links or not self._list_effects():
             return None
-        return f"disturb the packets {Narration().name_links(self.links)}: {self._describe_shape(self.shape)}"
+        links = Narration().name_links(self.all_links)
+        return f"disturb the packets {links}: {self._describe_shape(self.shape)}"
 
     def _list_effects(self) -> list[str]:
         try:
@@ -141,6 +156,8 @@ class NetworkRecord(FaultRecord, frozen=True, kw_only=True):
     def explain_misses(cls, records: Sequence[Self]) -> str:
         if {one.shaped for one in records} - {None, msgspec.UNSET} != {0}:
             return ""
+        if all(one.hits_only_client for one in records):
+            return UNUSED_CLIENT_LINKS
         return (
             "No packet of the system met the network fault: check its links and its protocol. If the nodes "
             "talk through a Service that masquerades its clients, use a headless Service."
@@ -148,7 +165,9 @@ class NetworkRecord(FaultRecord, frozen=True, kw_only=True):
 
 
 def _format_links(nodes: Sequence[str], links: Sequence[Link]) -> str:
-    if len(links) == len(nodes) * (len(nodes) - 1):
+    if all(CLIENT_END in link for link in links) and len(links) > 4:
+        return f"{len(links)} links of {CLIENT_END}"
+    if len(links) == len(nodes) * (len(nodes) - 1) and not any(CLIENT_END in link for link in links):
         return "all links"
     few = ", ".join(f"{sender} → {receiver}" for sender, receiver in links)
     return few if len(links) <= 4 else f"{len(links)} links"

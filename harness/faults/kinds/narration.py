@@ -10,6 +10,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
+from splitbrain.harness.faults.shape import CLIENT_END
 from splitbrain.harness.faults.wording import format_duration
 
 _NAMED_MAX = 9
@@ -79,7 +80,7 @@ class Narration:
             peers[sender].append(receiver)
         if all((receiver, sender) in left for sender, receiver in left):
             phrases, done = [], set[str]()
-            for node in sorted(peers, key=lambda one: -len(peers[one])):
+            for node in sorted(peers, key=lambda one: (one != CLIENT_END, -len(peers[one]))):
                 if others := [one for one in peers[node] if one not in done]:
                     each = "each of " * (len(others) > 1)
                     phrases.append(f"between {self.name([node])} and {each}{self.name(others)}")

@@ -12,7 +12,7 @@ import msgspec
 
 from splitbrain.harness.faults import wording
 from splitbrain.harness.faults.kinds.narration import Narration
-from splitbrain.harness.faults.shape import Link
+from splitbrain.harness.faults.shape import CLIENT_END, Link
 
 _Struct = TypeVar("_Struct", bound=msgspec.Struct)
 
@@ -78,7 +78,9 @@ class FaultRecord(msgspec.Struct, frozen=True, kw_only=True):
     """The nodes that a start hit, or that a stop started or resumed."""
     cut: tuple[Link, ...] | None = None
     links: tuple[Link, ...] | None = None
-    """The links that were impaired."""
+    """The links between nodes that were impaired."""
+    client_links: tuple[Link, ...] = ()
+    """The links to and from `CLIENT_END`. A history has them in `cut` or `links`."""
     note: str | None = None
     """Why the fault differs from what was asked for."""
     substitute: str | None = None
@@ -122,9 +124,17 @@ class FaultRecord(msgspec.Struct, frozen=True, kw_only=True):
     @classmethod
     def decode(cls, value: Any) -> Self:
         """Return the record of a completion's value, which may have any form."""
-        return decode_leniently(
-            {**value, "raw": value} if isinstance(value, Mapping) else {"raw": value}, cls
-        )
+        fields = {**value, "raw": value} if isinstance(value, Mapping) else {"raw": value}
+        return decode_leniently(fields, cls)._separate_client_links()
+
+    def _separate_client_links(self) -> Self:
+        """Leave only nodes in `cut` and `links`, because no cut of the client separates two nodes."""
+        links = self.cut or self.links or ()
+        client_links = tuple(link for link in links if CLIENT_END in link)
+        if not client_links:
+            return self
+        between_nodes = {"cut" if self.cut else "links": tuple(one for one in links if CLIENT_END not in one)}
+        return msgspec.structs.replace(self, client_links=client_links, **between_nodes)
 
     @property
     def is_readable(self) -> bool:
@@ -139,7 +149,17 @@ class FaultRecord(msgspec.Struct, frozen=True, kw_only=True):
         if self.has_only_unwritten_disks:
             return False
         places = [one for one in (self.cut, self.links, self.nodes) if one is not None]
-        return not places or any(places)
+        return not places or any(places) or bool(self.client_links)
+
+    @property
+    def all_links(self) -> tuple[Link, ...]:
+        """The links that were cut or impaired, including the client's."""
+        return (*(self.cut or self.links or ()), *self.client_links)
+
+    @property
+    def hits_only_client(self) -> bool:
+        """Whether the fault hit the client's links, and left the nodes and their links alone."""
+        return bool(self.client_links) and not (self.cut or self.links)
 
     @property
     def has_acted(self) -> bool:
@@ -255,6 +275,8 @@ class FaultRecord(msgspec.Struct, frozen=True, kw_only=True):
 
     def describe_effect(self, nodes: Sequence[str]) -> str | None:
         """Return a short text that names the links or nodes that were hit, or None if they are unknown."""
+        if self.cut is not None and self.client_links:
+            return wording.describe_partition((), self.all_links)
         if self.cut is not None:
             return wording.describe_partition(nodes, self.cut)
         if self.nodes is None:

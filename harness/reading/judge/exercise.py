@@ -28,7 +28,7 @@ def find_exercise(history: History, results: Results, services: Mapping[str, str
 def name_fault(fault: Fault) -> str:
     """Return the fault's kind. Each operator's action is a kind of its own: "maintenance:compaction"."""
     operation = fault.record.condition if isinstance(fault.record, ActionRecord) else None
-    return f"{fault.kind}:{operation}" if operation else fault.kind
+    return f"{fault.kind}:{operation}" if operation else fault.effect_name
 
 
 def is_idle(fault: Fault) -> bool:

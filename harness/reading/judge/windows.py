@@ -11,6 +11,7 @@ Rules
 3. A failover may also take the writes up to the old primary's stepping down. If the clients did not see that,
    the window lasts until the system has had the time for a failover after the heal.
 4. A service is unused if its system file does not connect it to the others, and they served without it.
+5. A fault on the client's links alone opens no window, and one on the client's request causes no failover.
 """
 
 from __future__ import annotations
@@ -24,7 +25,8 @@ from typing import Literal
 from msgspec import structs
 
 from splitbrain.harness.errors import ErrorCode
-from splitbrain.harness.faults.kinds import KINDS, POWER, FaultKind
+from splitbrain.harness.faults.kinds import KINDS, POWER, FaultKind, RequestRecord
+from splitbrain.harness.faults.requests import CLIENT, RequestPlace
 from splitbrain.harness.faults.survival import Survival
 from splitbrain.harness.faults.timeline import Fault, find_kills_that_forced_elections, list_injected_faults
 from splitbrain.harness.history import OK, History, Op
@@ -108,6 +110,7 @@ class _Faults:
     def __init__(self, history: History, terms: Terms) -> None:
         self._history, self._terms = history, terms
         found = [*find_kills_that_forced_elections(history), *list_injected_faults(history)]
+        found = [fault for fault in found if not fault.record.hits_only_client]
         self._faults = sorted(found, key=lambda fault: fault.begin_ns)
 
     def list_unsurvived(self) -> Iterator[Window]:
@@ -136,6 +139,8 @@ class _Faults:
         """Yield a window for each fault that may have replaced the primary."""
         terms = self._terms
         for fault in self._faults:
+            if self._is_on_request_of_client(fault):
+                continue
             covered = {*(exemption.nodes or terms.nodes)} - self._find_unused_nodes(fault)
             hit = [node for node in self._list_hit_nodes(fault) if node in covered]
             if not (len(terms.nodes) > 1 and hit and fault.record.has_acted and _list_effects(fault)):
@@ -148,6 +153,12 @@ class _Faults:
                 settled_ns = min(max(until_ns, recovered_ns), quiet_ns)
                 loss = window.loss and replace(window.loss, settled_ns=settled_ns, has_two_primaries=True)
                 yield replace(window, loss=loss)
+
+    def _is_on_request_of_client(self, fault: Fault) -> bool:
+        record, terms = fault.record, self._terms
+        if not isinstance(record, RequestRecord) or CLIENT in (*terms.nodes, *terms.roles.services):
+            return False
+        return RequestPlace.parse(record.place or "").caller == CLIENT
 
     def _open_window(
         self, fault: Fault, exemption: Exemption, nodes: Sequence[str], until_ns: float

@@ -12,6 +12,7 @@ Rules
 4. A need without an operation or a service matches a label with any.
 5. A fault of another kind that only kills its nodes also has an *implied* label, such as "kill:readdress@db"
    for "readdress@db". Only an open loss is matched with that, and no entry stores it.
+6. A fault on the client's links alone has an effect of its own, such as "client-partition".
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ from splitbrain.harness.faults.kinds.processes import KILL, POWER, SILENT_KILL
 from splitbrain.harness.faults.kinds.traps import RequestRecord
 from splitbrain.harness.faults.operations import list_fault_operations
 from splitbrain.harness.faults.plan import PlannedFault
-from splitbrain.harness.faults.requests import ALL_ACTIONS, RequestPlace
+from splitbrain.harness.faults.requests import ALL_ACTIONS, CLIENT, RequestPlace
 from splitbrain.harness.faults.timeline import Fault, find_kills_that_forced_elections, list_injected_faults
 from splitbrain.harness.history import History
 from splitbrain.harness.records.options import Roles
@@ -136,6 +137,8 @@ def label_planned_fault(fault: PlannedFault, roles: Roles) -> frozenset[str]:
     if kind.operator_action:
         return frozenset([f"{kind.name}:{variant}" for variant in fault.variants] or [kind.name])
     variants = [kind]
+    if fault.names_client and kind.aim_at_links:  # it may name nodes too
+        return frozenset([kind.name, _name_effect_on_client(kind)])
     fields = kind.record_type.__struct_fields__
     if "action" in fields:
         actions = [word for word in fault.words if word in _TRAP_ACTIONS] or _TRAP_ACTIONS
@@ -154,6 +157,10 @@ def name_effect(kind: FaultKind) -> str:
     if kind.loses_unsynced:
         return POWER.name
     return SILENT_KILL.name if kind.is_silent else KILL.name
+
+
+def _name_effect_on_client(kind: FaultKind) -> str:
+    return f"{CLIENT}-{kind.name}"
 
 
 def _ends_processes(kind: FaultKind) -> bool:
@@ -177,6 +184,9 @@ def get_earliest_effect_seconds(fault: Fault) -> float:
 def _label_record(kind: FaultKind, record: FaultRecord, roles: Roles) -> Iterator[str]:
     if kind.operator_action and isinstance(record, ActionRecord) and record.action:
         yield f"{kind.name}:{record.action}"
+        return
+    if record.hits_only_client:
+        yield _name_effect_on_client(kind)
         return
     if record.killed_leader:
         yield from _label_nodes(KILL, [record.killed_leader], roles)

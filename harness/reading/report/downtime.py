@@ -2,7 +2,7 @@
 
 `checkers.service_account` defines an outage. One of a second or more is stated, for all requests or those of
 one kind, on a side in the table of faults: an unharmed one, if that got requests. Without `-v`, the terminal
-states outages from 5 s on.
+states outages from 5 s on. What the clients miss during a fault on their own links is no outage.
 """
 
 from __future__ import annotations
@@ -39,6 +39,7 @@ def describe_downtime(history: History, rows: Sequence[FaultRow]) -> str:
     requests = select_requests(history)
     served = requests.take(requests.is_answered()).group_by_operation().keys()
     found = [one for row in rows if row.span and (one := _find_downtime(row.span, row.sides, served))]
+    found = [downtime for downtime in found if not _overlaps_fault_on_client(downtime.span, rows)]
     # The outage under a fault in the background is usually that of another one.
     found = [downtime for downtime in found if not downtime.span.is_ambient] or found
     if not found:
@@ -53,6 +54,11 @@ def describe_downtime(history: History, rows: Sequence[FaultRow]) -> str:
     counts = f"{period}, {service.successes:,} of {service.attempts:,} of them succeeded."
     text = f"{onset} no {subject} {lack}. {counts}"
     return f"{text} {pluralize(len(found) - 1, 'other fault')} had an outage too." if found[1:] else text
+
+
+def _overlaps_fault_on_client(span: FaultSpan, rows: Sequence[FaultRow]) -> bool:
+    on_client = (row.span for row in rows if row.span and row.span.hits_client)
+    return any(other.begin < span.stopped and span.begin < other.stopped for other in on_client)
 
 
 def measure_longest_outage(results: Results) -> float:

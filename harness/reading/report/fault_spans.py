@@ -72,6 +72,8 @@ class FaultSpan:
     """Whether `text` says when the fault fired."""
     heal_seconds: float = 0.0
     """How long its stop took, from `stopped` on. The fault ended at an unknown time within that."""
+    hits_client: bool = False
+    """Whether it hit the client's links."""
 
     @property
     def extension(self) -> float:
@@ -210,5 +212,6 @@ def _build_span(fault: Fault, nodes: Sequence[str], narrator: FaultNarrator, lea
         noun=kind.noun if fault.kind in KINDS else "",
         is_at_request=isinstance(record, RequestRecord),
         is_ambient=kind.is_ambient,
+        hits_client=bool(record.client_links),
         may_lose_data=fault.kind in KINDS and (kind.loses_unsynced or kind.damages_disk),
     )

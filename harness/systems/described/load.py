@@ -25,6 +25,7 @@ from splitbrain.harness.systems.described.load_script import ScriptRunner
 from splitbrain.harness.systems.described.performer import Performer
 from splitbrain.harness.systems.described.templates import fill_words
 from splitbrain.harness.worlds import ClientError, InjectionError, SetupError
+from splitbrain.harness.worlds.client_side import act_as_client
 
 Counts = Mapping[str, float]
 
@@ -100,7 +101,8 @@ class Load:
         if first is None:
             raise SetupError(f"{place}: the checks with `grows` return no count; {limits.SETUP_REMEDY}")
         if self._command.service is None:
-            self._runner = await self._performer.cluster.create_client_in_network(ScriptRunner)
+            with act_as_client():
+                self._runner = await self._performer.cluster.create_client_in_network(ScriptRunner)
         self._repeating = asyncio.create_task(self._repeat())
         while True:
             counts, waited = await self._poll_counts(), loop.time() - began

@@ -44,6 +44,7 @@ from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.lifecycle import ManagingObjects
 from splitbrain.harness.systems.publishing import Publishing
 from splitbrain.harness.worlds import ClientError, Cluster, SetupError
+from splitbrain.harness.worlds.client_side import act_as_client
 from splitbrain.harness.worlds.guarded import start_guarded
 from splitbrain.harness.worlds.world import ProbeIsolation
 
@@ -219,7 +220,8 @@ def find_program_problem(
 async def _open_session(command: Sequence[str], cluster: Cluster) -> Any:
     # The clients' process may be in a container, which does not inherit the limits.
     greeting_seconds = limits.get_setup_timeout(GREETING_SECONDS)
-    return await cluster.create_client_in_network(_Session, tuple(command), greeting_seconds)
+    with act_as_client():  # the harness's own calls share the program's process with the load
+        return await cluster.create_client_in_network(_Session, tuple(command), greeting_seconds)
 
 
 async def open_client(command: Sequence[str], cluster: Cluster, node: str) -> Any:

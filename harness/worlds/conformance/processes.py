@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 
 from splitbrain.harness.faults.file_calls import ANY_FILE, CAPABILITY_BY_CALL, Call, SyscallFault
+from splitbrain.harness.faults.shape import CLIENT_END
 from splitbrain.harness.support.waiting import Polls
 from splitbrain.harness.worlds import (
     CAPABILITIES,
@@ -252,6 +253,7 @@ async def a_cluster_rejects_unsupported_faults(probes: ProbeClient) -> None:
         "rename trap": lambda: _arm_syscall_fault(cluster, "rename"),
         "goroutine hold": lambda: _hold_goroutines(cluster),
         "request faults": lambda: _arm_request_fault(cluster),
+        "client links": lambda: cluster.cut([(CLIENT_END, "n1")]),
         "new address": lambda: _move_to_new_address(cluster),
     }
     # A world may stop nodes without declaring it. A journal is asked for before the cluster opens.

@@ -130,6 +130,7 @@ def serve(control: socket.socket, switch: UserspaceSwitch | None = None) -> None
                 case "shape" if bridge is not None:
                     bridge.shape(request["shapes"])
                 case "watch" if bridge is not None:
+                    bridge.add_clients()
                     bridge.watch_calls(request["names"])
                 case "client" if bridge is not None:
                     port = BridgePort(socket.if_indextoname(request["port"]), request["address"])

@@ -112,11 +112,14 @@ class Bridge:
         if self._queues is not None and self._switch is not None:
             self._switch.configure([])
 
-    def watch_calls(self, names: Sequence[str], client_ports: Sequence[BridgePort] = ()) -> None:
-        """Begin to watch calls. The clients become a further node, which has the last of the `names`."""
+    def add_clients(self, ports: Sequence[BridgePort] = ()) -> None:
+        """Make the clients a further node."""
+        self._ports.append(())
+        self.set_ports(len(self._ports) - 1, ports)
+
+    def watch_calls(self, names: Sequence[str]) -> None:
+        """Begin to watch calls. The last of the `names` is for the node of `add_clients`."""
         self._watched_names = names
-        self._ports.append(client_ports)
-        self._table.replace_ports(self._list_port_names())
         self.shape(self._shapes)
 
     def ask_watcher(self, request: Mapping[str, Any]) -> Any:

@@ -22,6 +22,7 @@ class AddressBook:
     def __init__(self, nodes: Sequence[str], hosts_file: Path, network: str = NETWORKS[0]) -> None:
         self._address_width = len(f"{network}{_LAST_SPARE}")
         self.hosts_file = hosts_file
+        self.client_address = f"{network}{_LAST_SPARE + 1}"
         self.addresses = {node: f"{network}{number}" for number, node in enumerate(nodes, 1)}
         self._spare = deque(f"{network}{number}" for number in range(len(nodes) + 1, _LAST_SPARE + 1))
         self._names = {node: node for node in nodes}

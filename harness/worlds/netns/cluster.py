@@ -40,6 +40,7 @@ from weakref import WeakSet
 from splitbrain import ROOT
 from splitbrain.harness import limits
 from splitbrain.harness.faults.file_calls import SYSCALL_CAPABILITIES
+from splitbrain.harness.faults.shape import CLIENT_END
 from splitbrain.harness.records.node_files import FIXED_HOMES_PATH
 from splitbrain.harness.store.checkouts import find_root, is_common_directory
 from splitbrain.harness.support import remedies
@@ -53,6 +54,7 @@ from splitbrain.harness.worlds import (
     shapes,
 )
 from splitbrain.harness.worlds.capabilities import (
+    CLIENT_LINKS,
     DISK_JOURNAL,
     FIXED_HOMES,
     GOROUTINE_HOLD,
@@ -64,6 +66,7 @@ from splitbrain.harness.worlds.links.reset import RESET_CAPABILITIES
 from splitbrain.harness.worlds.netns import temporary
 from splitbrain.harness.worlds.netns.addresses import NETWORKS, AddressBook
 from splitbrain.harness.worlds.netns.changes_directory import ChangesDirectory
+from splitbrain.harness.worlds.netns.client_links import ClientLinks
 from splitbrain.harness.worlds.netns.hub_server import ForkedHub, HubServer
 from splitbrain.harness.worlds.netns.named_paths import find_named_paths
 from splitbrain.harness.worlds.netns.published import PublishedDirectory
@@ -234,7 +237,7 @@ class Netns:
             | RESET_CAPABILITIES
             | SYSCALL_CAPABILITIES
             | PLUG_CAPABILITIES
-            | {REQUEST_FAULTS, DISK_JOURNAL}
+            | {REQUEST_FAULTS, CLIENT_LINKS, DISK_JOURNAL}
             if ability not in forbidden
         )
 
@@ -289,6 +292,8 @@ class Netns:
             cluster.nodes = tuple(nodes)  # faults choose among these
             if GOROUTINE_HOLD in self.needed:
                 await cluster.enable_goroutine_holds()
+            if CLIENT_LINKS in self.needed:
+                await cluster.enable_client_links()
             if REQUEST_FAULTS in self.needed:
                 await cluster.enable_request_faults()
             if "message order" in self.needed:
@@ -397,7 +402,7 @@ def start_hub_server() -> HubServer:
     return _hub_server
 
 
-class NetnsCluster(GoroutineHolds, CallWatching):
+class NetnsCluster(GoroutineHolds, CallWatching, ClientLinks):
     """A `Cluster` of network namespaces. It is bound to the event loop on which `Netns.open` created it."""
 
     def __init__(self, nodes: Sequence[str], directory: Path, network: str, *, disks: bool) -> None:
@@ -517,6 +522,9 @@ class NetnsCluster(GoroutineHolds, CallWatching):
 
     def address(self, node: str) -> str:
         return self._address_book.addresses[node]
+
+    def _list_all_addresses(self, node: str) -> set[str]:
+        return {self._address_book.client_address if node == CLIENT_END else self.address(node)}
 
     async def move_to_new_address(self, node: str) -> None:
         if NEW_ADDRESS not in self.capabilities:
@@ -668,7 +676,8 @@ class NetnsCluster(GoroutineHolds, CallWatching):
         self, factory: Callable[[], asyncio.Protocol], node: str, port: int
     ) -> tuple[asyncio.Transport, asyncio.Protocol]:
         loop = asyncio.get_running_loop()
-        (fd,) = await self._send_request_to_hub({"op": "socket"})
+        network = self._number_network(self._place_caller())
+        (fd,) = await self._send_request_to_hub({"op": "socket", "at": network})
         sock = dial_guard.UnrestrictedSocket(fileno=fd)
         try:
             sock.setblocking(False)
@@ -684,7 +693,7 @@ class NetnsCluster(GoroutineHolds, CallWatching):
     async def _start_client_host(self, at_node: str | None) -> ClientHostConnection:
         request = {
             "op": "clients",
-            "at": None if at_node is None else self._index[at_node],
+            "at": self._number_network_of_host(at_node),
             "argv": [sys.executable, "-P", "-m", client_proxy.MODULE],
             "env": _build_hub_environment(),
             "shared": self._list_shared_with_clients(),

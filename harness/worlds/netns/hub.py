@@ -13,7 +13,7 @@ The process tree is:
 The outer process creates the user, network, mount, pid, uts and ipc namespaces, and then only waits. Its exit
 proves that the kernel has killed everything below it. The hub has a bridge with one port per node, and the
 address 198.18.x.254 on the bridge itself. Cuts apply only to forwarded packets, so sockets that are created
-in the hub reach every node, and no cut affects a client.
+in the hub reach every node. If faults are to hit the clients, these get a further network and port.
 
 Nothing outlives the harness. PR_SET_PDEATHSIG kills the outer process with the harness's thread, and pid 1
 with the outer process. Pid 1 also exits when the harness's socket closes. Its death kills its pid namespace,
@@ -28,14 +28,15 @@ Requests are JSON, as in `node.init`. The first one creates the world:
     {"op": "space"}                           returns an error's message if the nodes' copy has no room left
     {"op": "unreached", "at": node, "since": nanoseconds}        returns the paths of `netns.unreached`
     {"op": "exchanged", "since": nanoseconds, "names": [...], "paths": {...}}     see `netns.exchanged_files`
-    {"op": "socket"}                          returns a TCP socket in the hub's network
+    {"op": "attach clients"}                  give the clients a network, whose number follows the nodes'
+    {"op": "socket", "at": network or null}   returns a TCP socket in that network, or in the hub's
     {"op": "cut", "links": [[0, 1], ...]}     drop packets from node 0 to node 1, and heal other links
     {"op": "dropped"}                         returns the cut's count of packets, except for its "probe ports"
     {"op": "shape", "shapes": [[{...}, [[0, 1], ...]], ...]}     shape these links, and unshape others
-    {"op": "watch", "names": [...]}           watch calls; client hosts then get a port on the bridge
+    {"op": "watch", "names": [...]}           attach the clients, and watch calls
     {"op": "calls", "step": ...}              a request to `links.call_watcher`
-    {"op": "clients", "at": node or null, "argv": [...], "env": {...}, "shared": the real temporary paths}
-        + two file descriptors: start a client host in the node's network, or in the hub's. The first
+    {"op": "clients", "at": network or null, "argv": [...], "env": {...}, "shared": the real temporary paths}
+        + two file descriptors: start a client host in that network, or in the hub's. The first
         is its socket to the harness, which becomes descriptor 3. The second receives its output.
 
 `links.bridge` implements cuts and shapes, and `netns.resolver` the hub's name server. The hub and the
@@ -52,7 +53,7 @@ import socket
 import sys
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, NoReturn, NotRequired, TypedDict
 
@@ -76,7 +77,7 @@ if TYPE_CHECKING:
 _HUB = 254
 """The last number of the hub's address."""
 _CLIENTS = 252
-"""The number of the last possible node, whose place the clients take if their calls are watched."""
+"""The number of the last possible node, whose place the clients take if they get a port."""
 PREFIX_LENGTH = 24
 
 _FOLLOW_SECONDS_MIN = 0.02
@@ -524,15 +525,16 @@ class Hub:
         _create_bridge_and_veth_pairs(self._pids, [node["address"] for node in nodes], self.address)
         self.bridge = _install_bridge_rules(len(nodes))
         self._networks = [f"/proc/{pid}/ns/net" for pid, _ in started]
-        self._client_network = "/proc/self/ns/net"
         self._next_follow = time.monotonic() + _FOLLOW_SECONDS_MIN
 
-    def _watch_calls(self, names: Sequence[str]) -> None:
-        """Begin to watch calls. Clients get their own network, because the switch sees only bridge ports."""
+    def _attach_clients(self) -> None:
+        """Give the clients a network, unless they have one. Faults hit only traffic between ports."""
         from splitbrain.harness.worlds.links.bridge import BridgePort
 
+        if len(self._networks) > len(self._pids):
+            return
         if len(self._networks) > _CLIENTS:
-            raise OSError(f"faults on requests allow at most {_CLIENTS} nodes")
+            raise OSError(f"faults on requests or on the client allow at most {_CLIENTS} nodes")
         with _enter_network_namespace("/proc/self/ns/net"):
             linux.unshare(linux.CLONE_NEWNET)
             if (pid := os.fork()) == 0:  # it only keeps the namespace alive
@@ -540,8 +542,12 @@ class Hub:
                 while True:
                     signal.pause()
         _attach_to_bridge(_CLIENTS, pid, _make_address(self._first_node, _CLIENTS + 1))
-        self._client_network = f"/proc/{pid}/ns/net"
-        self.bridge.watch_calls(names, [BridgePort(_format_port_name(_CLIENTS), _make_mac_address(_CLIENTS))])
+        self._networks.append(f"/proc/{pid}/ns/net")
+        self.bridge.add_clients([BridgePort(_format_port_name(_CLIENTS), _make_mac_address(_CLIENTS))])
+
+    def _enter_network(self, number: int | None) -> AbstractContextManager[None]:
+        """Enter the network of a node or of the clients for a block. None stands for the hub's own."""
+        return nullcontext() if number is None else _enter_network_namespace(self._networks[number])
 
     def _list_unreached_files(self, number: int, since_ns: int) -> list[str]:
         pid = self._pids[number]
@@ -566,7 +572,7 @@ class Hub:
 
     def spawn_client_host(
         self,
-        node_number: int | None,
+        network: int | None,
         argv: Sequence[str],
         env: Mapping[str, str],
         fds: Sequence[int],
@@ -574,7 +580,7 @@ class Hub:
     ) -> None:
         """Start the process in which clients run.
 
-        It uses the network of node `node_number`, or the hub's if `node_number` is None. `fds` are the
+        It uses the network with the number `network`, or the hub's if that is None. `fds` are the
         process's socket to the harness and its log file. The process is outside every node's pid namespace,
         so that killing or pausing a node does not affect it. `shared` is for `_enter_client_files`.
         """
@@ -584,9 +590,7 @@ class Hub:
             (os.POSIX_SPAWN_DUP2, log, 2),
             (os.POSIX_SPAWN_DUP2, sock, 3),
         ]
-        with _enter_network_namespace(
-            self._client_network if node_number is None else self._networks[node_number]
-        ):
+        with self._enter_network(network):
             if os.fork() == 0:
                 try:
                     self._enter_client_files(shared)
@@ -623,7 +627,7 @@ class Hub:
             try:
                 match request["op"]:
                     case "socket":
-                        with socket.socket(socket.AF_INET, socket.SOCK_STREAM) as made:
+                        with self._enter_network(request["at"]), socket.socket() as made:
                             socket.send_fds(control, [b'{"ok": true}'], [made.fileno()])
                         continue
                     case "cut":
@@ -653,8 +657,11 @@ class Hub:
                     case "shape":
                         with _suspend_auto_reaping():
                             self.bridge.shape(request["shapes"])
+                    case "attach clients":
+                        self._attach_clients()
                     case "watch":
-                        self._watch_calls(request["names"])
+                        self._attach_clients()
+                        self.bridge.watch_calls(request["names"])
                     case "calls":
                         control.send(json.dumps({"told": self.bridge.ask_watcher(request)}).encode())
                         continue

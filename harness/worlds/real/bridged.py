@@ -14,14 +14,15 @@ class BridgedCluster(DiskFaultCluster):
     _hub: ControlChannel | None = None
 
     async def cut(self, links: Iterable[Link]) -> None:
-        numbered, ports = to_numbered_links(links, self._index), list(self._probe_ports.values())
+        numbered = to_numbered_links(links, self._number_link_ends())
+        ports = list(self._probe_ports.values())
         await self._send_request_to_hub({"op": "cut", "links": numbered, "probe ports": ports})
 
     async def count_dropped_packets(self) -> int:
         return int(await self._get_hub().send_request_for_result({"op": "dropped"}))
 
     async def shape(self, links: Mapping[Link, Shape]) -> None:
-        encoded = encode_shapes(self._scale_shapes_to_real_time(links), self._index)
+        encoded = encode_shapes(self._scale_shapes_to_real_time(links), self._number_link_ends())
         await self._send_request_to_hub({"op": "shape", "shapes": encoded})
 
     async def _send_request_to_hub(self, message: Mapping[str, Any], fds: Sequence[int] = ()) -> list[int]:

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.harness.faults.file_calls import CAPABILITY_BY_CALL, FileCallCount, SyscallFault
+from splitbrain.harness.faults.shape import CLIENT_END
 from splitbrain.harness.records import node_files
 from splitbrain.harness.worlds import (
     ClientError,
@@ -25,6 +26,7 @@ from splitbrain.harness.worlds import (
     Skew,
     make_unsupported_error,
 )
+from splitbrain.harness.worlds.capabilities import CLIENT_LINKS
 from splitbrain.harness.worlds.cluster import ProcessUsage
 from splitbrain.harness.worlds.fast_loop import convert_real_to_loop_seconds
 from splitbrain.harness.worlds.links.reset import Connection
@@ -67,8 +69,8 @@ class RealCluster(ABC):
         self._hosts: dict[str, NodeHandle] = {}
         self._subscribers: list[Callable[[Exit], None]] = []
         self._client_hosts: dict[str | None, asyncio.Task[ClientHostConnection]] = {}
-        """The client host processes, by the node whose links they share. None is for the one outside all
-        nodes."""
+        """The client host processes, by the node whose links they share, or `CLIENT_END`. None is for the one
+        outside all nodes."""
         self._restarters: dict[str, Restarter] = {}
         self._stop_signals: dict[str, str] = {}
         self._probe_ports: dict[str, int] = {}
@@ -90,6 +92,12 @@ class RealCluster(ABC):
     def get_log_path(self, node: str) -> Path:
         self._index[node]
         return self._directory / node / "log"
+
+    def _number_link_ends(self) -> Mapping[str, int]:
+        """Return the number of each end that a link with a fault can have. The clients follow the nodes."""
+        if CLIENT_LINKS not in self.capabilities:
+            return self._index
+        return {**self._index, CLIENT_END: len(self._index)}
 
     def _make_directories(self) -> None:
         try:
@@ -374,12 +382,13 @@ class RealCluster(ABC):
         peer.
         """
         links = set(links)
-        to_numbered_links(links, self._index)  # raises for an unknown link
+        to_numbered_links(links, self._number_link_ends())  # raises for an unknown link
         peers: dict[str, set[str]] = {}
         for one, other in links:
-            if self.is_process_running(one) and self.is_process_running(other):
+            if all(end == CLIENT_END or self.is_process_running(end) for end in (one, other)):
                 peers.setdefault(one, set()).add(other)
                 peers.setdefault(other, set()).add(one)
+        peers.pop(CLIENT_END, None)  # the clients get the nodes' RST packets
         results = await asyncio.gather(
             *(self._reset_connections_to_nodes(node, others) for node, others in peers.items())
         )
@@ -439,7 +448,7 @@ class RealCluster(ABC):
         try:
             if self._speed.factor != 1:
                 await host.set_speed(self._node_speeds.get(at_node, self._speed))
-            if self._has_assertions and at_node is None:
+            if self._has_assertions and at_node in (None, CLIENT_END):
                 await self._keep_client_assertions(host)
         except BaseException:
             host.close()

@@ -25,6 +25,7 @@ from functools import partial
 from typing import Any
 
 from splitbrain.harness.worlds import Cluster, InjectionError, SetupError
+from splitbrain.harness.worlds.client_side import act_as_client
 from splitbrain.harness.worlds.endpoints import get_endpoints
 from splitbrain.harness.worlds.links.reset import find_peer_user
 from splitbrain.harness.worlds.real import interception, relay
@@ -172,7 +173,8 @@ class Forwarder:
         # With `--tls`, a cluster would add its own TLS to the client's.
         options = {"is_raw": True} if get_endpoints(self._cluster).has_tls else {}
         try:
-            transport, _ = await self._cluster.connect(lambda: connection, node, port, **options)
+            with act_as_client():
+                transport, _ = await self._cluster.connect(lambda: connection, node, port, **options)
         except (InjectionError, SetupError) as error:  # the cluster is closing, or has lost the node's host
             raise OSError(errno.ENETDOWN, str(error)) from error
         connection.detach(transport)

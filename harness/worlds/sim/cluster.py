@@ -27,6 +27,7 @@ from types import TracebackType
 from typing import Any
 
 from splitbrain.harness.faults.file_calls import SYSCALL_CAPABILITIES
+from splitbrain.harness.faults.shape import CLIENT_END
 from splitbrain.harness.worlds import (
     CAPABILITIES,
     CommandResult,
@@ -40,6 +41,7 @@ from splitbrain.harness.worlds import (
     Skew,
     make_unsupported_error,
 )
+from splitbrain.harness.worlds.client_side import is_acting_as_client
 from splitbrain.harness.worlds.errors import InvariantReport
 from splitbrain.harness.worlds.losses import LossTally
 from splitbrain.harness.worlds.resources import RESOURCE_CAPABILITIES, ResourceLimits
@@ -373,8 +375,9 @@ class SimCluster:
 
     def _check_links(self, links: Collection[Link]) -> Collection[Link]:
         """Return `links` after checking that they all exist. Raises InjectionError."""
+        ends = {*self._nodes, CLIENT_END}
         for source, target in links:
-            if source == target or source not in self._nodes or target not in self._nodes:
+            if source == target or source not in ends or target not in ends:
                 raise InjectionError(f"there is no link from {source} to {target}")
         return links
 
@@ -485,7 +488,8 @@ class SimCluster:
         self, factory: Callable[[], asyncio.Protocol], node: str, port: int
     ) -> tuple[asyncio.Transport, asyncio.Protocol]:
         address = (self.address(node), port)
-        transport, protocol = await self._network.connect(self._network.outside, factory, address)
+        source = self._network.clients if is_acting_as_client() else self._network.outside
+        transport, protocol = await self._network.connect(source, factory, address)
         assert isinstance(protocol, asyncio.Protocol)
         return transport, protocol
 

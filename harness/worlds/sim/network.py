@@ -11,7 +11,7 @@ Rules
 3. A host's kernel keeps running while a process is paused. It accepts connections and buffers incoming data,
    datagrams up to `RECEIVE_BUFFER_BYTES`.
 4. Cuts are directed.
-5. The harness's clients have their own links, which faults do not affect.
+5. The harness has its own links, which faults do not affect. Its clients have others, at `CLIENT_END`.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ import os
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Any
 
+from splitbrain.harness.faults.shape import CLIENT_END
 from splitbrain.harness.worlds import ORDINARY, Link, Shape
 from splitbrain.harness.worlds.sim.departures import IoFaultInjector
 from splitbrain.harness.worlds.sim.endpoints import make_no_route_error, make_unknown_host_error
@@ -62,7 +63,9 @@ class Network:
         self.departures = departures
         self.hosts: dict[str, Host] = {}
         self.outside = Host("harness", "10.0.255.254", 0)
-        """The host of the harness's clients."""
+        """The host of the harness's own connections."""
+        self.clients = Host(CLIENT_END, self.outside.address, 0)
+        """The same machine with other links, for the connections of the test's clients."""
         self._by_address: dict[str, Host] = {self.outside.address: self.outside}
         self._latencies = RandomStream(seed, "latency")
         self._cut: frozenset[Link] = frozenset()
@@ -87,7 +90,11 @@ class Network:
 
     def list_used_links(self) -> list[OneWayLink]:
         """Return all one-way links between hosts that have been used so far."""
-        return [wire for host in (*self.hosts.values(), self.outside) for wire in host.wires.values()]
+        return [wire for host in (*self._list_link_ends(), self.outside) for wire in host.wires.values()]
+
+    def _list_link_ends(self) -> list[Host]:
+        """Return the hosts whose links can have faults."""
+        return [*self.hosts.values(), self.clients]
 
     def _create_link(self, source: Host, target: Host) -> OneWayLink:
         wire = source.wires[target] = OneWayLink(source, target, self._choose_latency_ns(source, target))
@@ -99,7 +106,7 @@ class Network:
     def _choose_latency_ns(self, source: Host, target: Host) -> int:
         if source is target:
             return LOCAL_LATENCY_NS
-        if self.outside in (source, target):
+        if self.outside.address in (source.address, target.address):
             return CLIENT_LATENCY_NS
         low, high = LATENCY_NS
         return low + self._latencies.draw_integer_below(high - low, source.number << 16 | target.number)
@@ -109,7 +116,7 @@ class Network:
     def cut(self, links: Iterable[Link]) -> None:
         """Cut the given links, and heal all others."""
         self._cut = frozenset(links)
-        for source in self.hosts.values():
+        for source in self._list_link_ends():
             for target, wire in source.wires.items():
                 was, wire.cut = wire.cut, (source.name, target.name) in self._cut
                 if wire.cut and not was:
@@ -122,7 +129,7 @@ class Network:
     def shape(self, shapes: Mapping[Link, Shape]) -> None:
         """Give each link in `shapes` its impairments, such as loss, and return all other links to normal."""
         self._shapes = dict(shapes)
-        for source in self.hosts.values():
+        for source in self._list_link_ends():
             for target, wire in source.wires.items():
                 wire.set_shape(self._shapes.get((source.name, target.name), ORDINARY))
 
@@ -142,7 +149,7 @@ class Network:
         pairs = {frozenset(link) for link in links}
         ends = [
             end
-            for host in self.hosts.values()
+            for host in self._list_link_ends()
             for end in host.ends
             if {host.name, end.peer.host.name} in pairs and host.number < end.peer.host.number
         ]
@@ -214,7 +221,8 @@ class Network:
                 errno.ECONNREFUSED, _format_error("connect to", address, errno.ECONNREFUSED)
             )
         local = LOCAL_ADDRESS if address[0] == LOCAL_ADDRESS else source.address
-        ours = ConnectionEnd(self, wire, (local, source.allocate_port()), get_current_process())
+        machine = self.outside if source is self.clients else source
+        ours = ConnectionEnd(self, wire, (local, machine.allocate_port()), get_current_process())
         theirs = ConnectionEnd(self, wire.back, address, listener.process)
         ours.peer, theirs.peer = theirs, ours
         listener.accept(theirs)
