@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 from typing import Any
 
@@ -9,6 +10,7 @@ import msgspec
 
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.harness.history import COMPARE, History
+from splitbrain.harness.reading import report
 from splitbrain.harness.reading.report import run_files, run_logs
 from splitbrain.harness.reading.report.account import build_account
 from splitbrain.harness.reading.report.explanation import build_explanations, list_findings
@@ -63,3 +65,11 @@ class Story:
         self.run.write(self.directory)
         (self.directory / "verdicts.json").write_bytes(msgspec.json.encode(results))
         return explain_run(self.directory)
+
+
+def read_top(story):
+    """Return the visible text of the verdict's box, its folded text, and the whole page."""
+    page = report.write(story.directory).read_text()
+    box = page.partition('<section class="verdict')[2].partition(">")[2].partition("</section>")[0]
+    shown, _, folded = box.partition("</summary>")
+    return *(" ".join(re.sub("<[^>]*>", " ", part).split()) for part in (shown, folded)), page

@@ -8,8 +8,7 @@ from splitbrain.checkers.replicas import Replicas
 from splitbrain.checkers.service import ServiceOverTime
 from splitbrain.harness.reading.report import run_files
 from splitbrain.harness.reading.report.story import analyze
-from tests.harness.reading.report.stories import Story
-from tests.harness.reading.report.test_extent import read_top
+from tests.harness.reading.report.stories import Story, read_top
 
 KEPT_ON_N3 = {"n1": [None, 0], "n2": [None, 0], "n3": [5, 6]}
 

@@ -1,7 +1,5 @@
 """What the top of a failure's page says, and what it folds."""
 
-import re
-
 import pytest
 
 from splitbrain.checkers.set_full import SetFull
@@ -13,7 +11,7 @@ from splitbrain.harness.reading.report.protocol import build_protocol_diagram_da
 from splitbrain.harness.store import ProblemRecord
 from splitbrain.harness.store.protocol_trace import ProtocolEvent
 from splitbrain.harness.verdict import Evidence, Verdict
-from tests.harness.reading.report.stories import Story
+from tests.harness.reading.report.stories import Story, read_top
 
 DUMP = "InvariantViolation: the committed entry 189 is replaced [server f94af946]"
 CRASHES = [ProblemRecord(kind="crash", message=DUMP, node=node, at=10.0) for node in ("n1", "n2")]
@@ -29,14 +27,6 @@ def add_elements(story, kept):
     for number in range(1, 6):
         story.call(number, "n2", "add", number)
     story.call(9, "n1", "read", None, kept)
-
-
-def read_top(story):
-    """Return the visible text of the verdict's box, its folded text, and the whole page."""
-    page = report.write(story.directory).read_text()
-    box = page.partition('<section class="verdict')[2].partition(">")[2].partition("</section>")[0]
-    shown, _, folded = box.partition("</summary>")
-    return *(" ".join(re.sub("<[^>]*>", " ", part).split()) for part in (shown, folded)), page
 
 
 def test_lost_writes_come_before_the_crashes_that_followed(story):
