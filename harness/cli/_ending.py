@@ -113,7 +113,7 @@ def list_trust_flags(view: NightView, failure: ListedFailure) -> list[str]:
         return ["--trust"]
     for entry in (entry for night in view.records for entry in night.entries):
         if any(run.folder == failure.main.run for run in entry.runs):
-            return stored.suggest_trust_flag(directory, entry.command)
+            return ["--trust"] if entry.test else stored.suggest_trust_flag(directory, entry.command)
     return []
 
 

@@ -53,8 +53,8 @@ def add_night_command(commands: Any) -> None:
     """Add the `night` subcommand."""
     night = commands.add_parser(
         "night",
-        description="Do the runs and hunts of a night file in parallel until its time budget is spent. A "
-        "failed run is repeated to see whether it is flaky, and a failure in the simulator is shrunk.",
+        description="Do the tests, runs and hunts of a night file in parallel until its budget is spent. "
+        "A failed run is repeated to see whether it is flaky, and a failure in the simulator is shrunk.",
         epilog="An option of a run applies to all runs, and overrides the night file.",
     )
     night.add_argument(
@@ -180,6 +180,8 @@ def print_world_warnings(entries: Iterable[EntryRecord], root: Path) -> None:
     """Print once what each of these runs would print in its worker, where the user does not see it."""
     warnings: list[str] = []
     for entry in entries:
+        if entry.test is not None:  # it chooses its own world
+            continue
         world = resolve.build_world(plan.parse_entry_options(entry, root))
         with suppress(SetupError):  # the run reports it
             warnings += world.list_warnings() if isinstance(world, WorldWithWarnings) else ()
@@ -230,6 +232,8 @@ def check_entries_are_trusted(writer: NightRecordWriter, entries: Iterable[Entry
     """
     file = writer.folder / "night.json"
     for entry in entries:
+        if entry.test is not None:
+            raise TrustRequired(file, "test", entry.workload, "is code that pytest would run")
         options = plan.parse_entry_options(entry, writer.folder)
         # The entry's options can repeat, and so override, its other fields.
         for one in (options, replace(options, workload=entry.workload, nemesis=entry.nemesis)):
@@ -297,6 +301,8 @@ def format_entry_outcome(entry: EntryRecord) -> str:
 
 
 def _format_entry_name(entry: EntryRecord) -> str:
+    if entry.test is not None:
+        return shlex.join(entry.command)
     parts = [
         entry.system,
         entry.world,

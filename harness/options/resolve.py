@@ -179,9 +179,20 @@ def _count_described_nodes(description: Description, options: RunOptions) -> int
     )
 
 
+_default_seed: int | None = None
+
+
+def set_default_seed(seed: int) -> None:
+    """Give this seed to the runs of this process that would otherwise draw one."""
+    global _default_seed
+    _default_seed = seed
+
+
 def choose_seed(options: RunOptions) -> int:
-    """Return `--seed`, or else a random seed."""
-    return zlib.crc32(os.urandom(4)) if options.seed is None else options.seed
+    """Return `--seed`, or else the default seed, or else a random one."""
+    if options.seed is not None:
+        return options.seed
+    return zlib.crc32(os.urandom(4)) if _default_seed is None else _default_seed
 
 
 def convert_to_fields(options: RunOptions) -> dict[str, Any]:

@@ -31,11 +31,12 @@ DIGEST = 4
 """A line of runs.jsonl. Each line has a version, because the files of several stores can be concatenated.
 Format 1 has no `causes`, format 2 names crashes as release 0.3.0 did, and format 3 has no
 `fallback`, and English names in place of keys."""
-NIGHT = 7
+NIGHT = 8
 """night.json. Format 1 has no hunts, format 2 no codes, format 3 no `--egress` or `role`, and format 4 no
 `fallback` or `symptom_names`, and English names in place of keys. Format 5 has no `mismatch` in standings,
 no `consequences`, `bounds`, `stale` or `applies` in kept failures, and no checklist. Format 6 has no code
-for a system that cannot start, and does not record which promises of availability a trial has tested."""
+for a system that cannot start, and does not record which promises of availability a trial has tested.
+Format 7 has no `test` in its entries."""
 VARIANTS = 1
 """The version of variants.json."""
 CALLS = 3

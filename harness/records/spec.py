@@ -10,6 +10,7 @@ To add an option, add its field to `BaseSpec` and its row to the table in `harne
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Sequence
 from typing import Annotated, Any
 
@@ -180,6 +181,9 @@ IDLE = "splitbrain.workloads._idle:Idle"
 RAFT_CORE, GOSSIP_CORE = CORE_WORKLOADS = ("raft-core", "gossip-core")
 """The simulators of proconsul's bare cores. Their runs have no history, and their command replays them."""
 
+PYTEST = "pytest"
+"""The system, world and workload of a run that holds only the result of a night's pytest test."""
+
 PROJECT_FIELDS = ("compose", "manifests")
 PLACEMENT_FIELDS = (
     "image",
@@ -193,6 +197,11 @@ PLACEMENT_FIELDS = (
     "tls",
 )
 """The fields of `Spec` with which a world creates equal nodes for any number of runs."""
+
+
+def name_test_run(test: str) -> str:
+    """Return the name in the store for the runs of a test."""
+    return re.sub(r"[^\w.-]+", "-", test).strip("-.")[:100] or "script"
 
 
 def generate_node_names(count: int, datacenters: int = 1) -> list[str]:

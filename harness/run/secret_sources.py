@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import re
 import shlex
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 
@@ -33,6 +33,16 @@ def _list_dotenv_files(directory: Path) -> list[Path]:
     if not is_common_directory(directory):  # or its subdirectories are other projects
         patterns += [f"*/{pattern}" for pattern in patterns]
     return [path for pattern in patterns for path in directory.glob(pattern)]
+
+
+def list_dotenv_secrets(starts: Iterable[Path]) -> Iterator[str]:
+    """Yield the values of the `.env` files around these directories, which a program may load by itself."""
+    for directory in dict.fromkeys(one for start in starts for one in iter_enclosing(start)):
+        for path in _list_dotenv_files(directory):
+            with suppress(OSError):
+                if path.is_file() and path.suffix not in _DOTENV_TEMPLATES:
+                    with path.open(encoding="utf-8-sig", errors="replace") as file:
+                        yield from context.list_dotenv_secrets(file.read(_DOTENV_BYTES_MAX))
 
 
 class SecretCollector:
@@ -90,16 +100,10 @@ class SecretCollector:
         return [*map(str, (Path.cwd(), self._description.file, *names))]
 
     def _list_dotenv_secrets(self) -> Iterator[str]:
-        """Yield the values of the project's `.env` files, which a program may load by itself."""
         starts = [Path.cwd()]
         if self._description.file:
             starts.append(Path(self._description.file).absolute().parent)
-        for directory in dict.fromkeys(one for start in starts for one in iter_enclosing(start)):
-            for path in _list_dotenv_files(directory):
-                with suppress(OSError):
-                    if path.is_file() and path.suffix not in _DOTENV_TEMPLATES:
-                        with path.open(encoding="utf-8-sig", errors="replace") as file:
-                            yield from context.list_dotenv_secrets(file.read(_DOTENV_BYTES_MAX))
+        return list_dotenv_secrets(starts)
 
     def _list_secrets_in_own_code(self) -> Iterator[str]:
         for name, part in ((store.ADAPTER, self._test.system), (store.WORKLOAD, self._test.workload)):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
@@ -23,9 +22,11 @@ from splitbrain.harness.options import (
     resolve,
     validate,
 )
-from splitbrain.harness.records.spec import IDLE, PROJECT_FIELDS
+from splitbrain.harness.records.spec import IDLE, PROJECT_FIELDS, name_test_run
 from splitbrain.harness.records.system_files import is_system_file
 from splitbrain.harness.store import TestRecord
+from splitbrain.harness.store.redaction import hide_parameters
+from splitbrain.harness.support.secrecy import hide_recent_secrets
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
 TIME_LIMIT_SECONDS = 3600.0
@@ -97,10 +98,14 @@ def build_record(options: RunOptions, name: str, command: Sequence[str]) -> Test
         raise WrongOption(f"workload={workload}: {why}")
     return msgspec.structs.replace(
         record,
-        name=re.sub(r"[^\w.-]+", "-", name).strip("-.")[:100] or "script",
+        name=name_test_run(hide_parameters(name, hide_recent_secrets)),
         time_limit=options.time_limit or TIME_LIMIT_SECONDS,
         extends_time_limit=False,
-        command=[word for word in command if not word.startswith("--store=")],
+        command=[
+            hide_parameters(word, hide_recent_secrets) if "::" in word else word
+            for word in command
+            if not word.startswith("--store=")
+        ],
     )
 
 

@@ -24,6 +24,14 @@ _LOG_OR_README = re.compile(r".*\.log[-._][-\d].*|readme\b.*")
 _SOURCE_NAMES = {"makefile", "dockerfile", "package.json", "pom.xml", "index.html", "test.json"}
 """A project's files that have the suffix of a result. The last two would also be in the store's way."""
 
+_default_store: Path | None = None
+
+
+def set_default_store(root: Path) -> None:
+    """Make `root` the default store of this process, whatever its working directory."""
+    global _default_store
+    _default_store = root
+
 
 def find_default_store(project: Path = Path()) -> Path:
     """Return the store of a command that runs in `project` without `--store`. Nothing is written.
@@ -32,6 +40,8 @@ def find_default_store(project: Path = Path()) -> Path:
     unless they have moved already. The choice stays the same once it has results, even if `--store=store` is
     used in between.
     """
+    if _default_store is not None:
+        return _default_store
     usual = project / USUAL
     other, number = project / ALTERNATIVE, 1
     if _is_available(usual):
@@ -68,7 +78,7 @@ def is_unused_alternative(root: Path) -> bool:
 
 def explain_default_store(default: Path) -> list[str]:
     """Return a notice if the result of `find_default_store` is not the usual directory."""
-    if default.name == USUAL:
+    if default.name == USUAL or default == _default_store:
         return []
     return [f"{USUAL}/ has files that splitbrain did not make, so the results are in {default}/"]
 

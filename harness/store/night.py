@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Sequence
 from functools import lru_cache
 from itertools import takewhile
@@ -20,7 +21,7 @@ from splitbrain.harness.store import Outcome, redaction
 from splitbrain.harness.store.checklist import Cell, ChecklistRecord
 from splitbrain.harness.store.repeats import FaultSet
 from splitbrain.harness.store.trial_records import ImageStatistics, TrialRecord
-from splitbrain.harness.support.secrecy import Secrets
+from splitbrain.harness.support.secrecy import Secrets, context
 
 NOT_VALID_BEFORE = "not valid when it was last done"
 """The value of `EntryRecord.because` for an entry that failed in its last night."""
@@ -94,8 +95,32 @@ class RunRecord(msgspec.Struct, kw_only=True):
         return {standing.key for standing in self.standings if standing.status == "open"}
 
 
+class PytestRecord(msgspec.Struct, kw_only=True):
+    """A test that pytest has collected for a [[tests]] table of a night file."""
+
+    id: str = ""
+    """The test's ID, with a path relative to the working directory. It may also name a whole file."""
+    table: int
+    """The table's place in the file, from 1."""
+    paths: list[str]
+    arguments: str = ""
+    """pytest's other arguments, as for a shell."""
+    timeout_seconds: float
+
+    @property
+    def redacted_arguments(self) -> str:
+        return context.redact_source(self.arguments)
+
+    @property
+    def redacted_words(self) -> list[str]:
+        try:
+            return shlex.split(self.redacted_arguments)
+        except ValueError:  # a secret has taken a quote with it
+            return self.redacted_arguments.split()
+
+
 class EntryRecord(msgspec.Struct, kw_only=True):
-    """One planned run, or one trial of a hunt, with its results."""
+    """One planned run, one pytest test, or one trial of a hunt, with its results."""
 
     system: str
     world: str
@@ -114,6 +139,9 @@ class EntryRecord(msgspec.Struct, kw_only=True):
     """For the row of a core, the number of its simulator's seeds that each of `seeds` stands for."""
     known: KnownResult | None = None
     """The row of the survey that it runs."""
+    test: PytestRecord | None = None
+    """The test that it runs. Its system and world are then "pytest", and its workload is the test's ID
+    without secrets. Its runs name the systems that the test has chosen."""
     plan_names: list[str] = []
     """The named plans from which a hunt drew the trial's faults."""
     fallback: str = ""
@@ -157,6 +185,8 @@ class EntryRecord(msgspec.Struct, kw_only=True):
     @property
     def command(self) -> list[str]:
         """The command line that repeats the entry's first run, with secrets redacted."""
+        if self.test is not None:
+            return ["pytest", self.workload, *self.test.redacted_words, *self.redacted_options]
         words = [f"--{name}={getattr(self, name)}" for name in ("system", "world", "workload", "nemesis")]
         return ["splitbrain", "test", *words, *self.redacted_options, f"--seed={self.seed}"]
 
@@ -210,7 +240,8 @@ class EntryRecord(msgspec.Struct, kw_only=True):
     @property
     def key(self) -> tuple[str, ...]:
         """The identity of the entry across nights: all its options except the seed."""
-        return self.system, self.world, self.workload, self.nemesis, *sorted(self.options)
+        arguments = [self.test.redacted_arguments] if self.test else []
+        return self.system, self.world, self.workload, self.nemesis, *arguments, *sorted(self.options)
 
 
 _parse_cached = lru_cache(maxsize=2048)(parse_plan)
@@ -314,9 +345,17 @@ class NightRecord(msgspec.Struct, kw_only=True):
         """Return a copy for display. The record itself keeps its options, which `--resume` needs."""
         options = (word for one in (*self.entries, self.hunt) if one for word in one.options)
         secrets = Secrets(redaction.list_argument_secrets({*options}))
+        for arguments in {one.test.arguments for one in self.entries if one.test}:
+            secrets.add(context.list_secrets(arguments))
         hide, replace = lru_cache(secrets.hide), msgspec.structs.replace
         entries = [
-            replace(one, options=one.redacted_options, reason=hide(one.reason), summary=hide(one.summary))
+            replace(
+                one,
+                options=one.redacted_options,
+                reason=hide(one.reason),
+                summary=hide(one.summary),
+                test=one.test and replace(one.test, id=one.workload, arguments=one.test.redacted_arguments),
+            )
             for one in self.entries
         ]
         hunt = self.hunt and replace(
@@ -363,7 +402,7 @@ def find_missing_world(records: Sequence[NightRecord]) -> EntryRecord | None:
 
     The simulated runs of such a night must not pass for the real ones that its plan asks for.
     """
-    entries = [entry for record in records for entry in record.entries]
+    entries = [entry for record in records for entry in record.entries if entry.test is None]
     if any(entry.outcomes and get_built_in_traits(entry.world).has_processes for entry in entries):
         return None
     return next((entry for entry in entries if entry.reason_code == NO_WORLD), None)

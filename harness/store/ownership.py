@@ -52,7 +52,7 @@ RUN_FILES = (
     *("report.html", "issue.md", "adapter.py", "workload.py", "crash.image", "unconfirmed.image"),
     *("script.json", "script.small.json", "scenario.json", "scenario.small.json", "scenario.small.txt"),
     *(paths.LOGS, "samples.json", "violation.json", "pyvenv.cfg", "__pycache__", ".pytest_cache"),
-    *("lock", "unfinished", "restored", "nodes", "first-try"),
+    *("lock", "unfinished", "restored", "nodes", "first-try", paths.PYTEST_LOG),
     *RUN_SCRATCH,
 )
 """The patterns of all that commands write into a run's directory, except issues, tests and `portability`."""

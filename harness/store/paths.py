@@ -18,6 +18,8 @@ from splitbrain.harness.store.errors import StoreError
 TEMPORARY_SUFFIX = ".splitbrain-tmp"
 LOGS = "logs.js"
 """The file of a run from which its report takes the logs of a user's programs."""
+PYTEST_LOG = "pytest.log"
+"""The file of a run that has the output of a night's pytest test."""
 
 PRIVATE = (
     *("nodes", LOGS, "history.jsonl", "history.columns", "calls.json", "protocol.jsonl", "redactions.jsonl"),
@@ -30,7 +32,7 @@ PRIVATE = (
         "script.json",
         "script.small.json",
     ),
-    *("*.image", "images-*", "night.json", "output"),
+    *("*.image", "images-*", "night.json", "output", PYTEST_LOG),
 )
 """The names of the files and directories that may hold secrets. No other file of a store may."""
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import re
 import shlex
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import lru_cache
 from pathlib import Path
@@ -124,6 +124,12 @@ def redact_argument(word: str) -> str:
     if flag in _ASSIGNING_FLAGS and given:
         return f"{flag}={redact_assignment(given)}"
     return f"{flag}={_redact_option(given)}" if flag in _COMMAND_FLAGS and given else word
+
+
+def hide_parameters(test: str, hide: Callable[[str], str]) -> str:
+    """Apply `hide` to the parameters in a test's ID, which may come from the environment."""
+    name, bracket, parameters = test.partition("[")
+    return f"{name}{bracket}{hide(parameters)}"
 
 
 def _redact_command(words: Sequence[str] | None, secrets: Secrets) -> list[str] | None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import itertools
 import shlex
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from datetime import datetime
 from pathlib import Path
@@ -13,7 +13,7 @@ from typing import TypeVar
 import msgspec
 
 from splitbrain.harness.records.run import Results, TestRecord
-from splitbrain.harness.records.spec import CORE_WORKLOADS
+from splitbrain.harness.records.spec import CORE_WORKLOADS, PYTEST
 from splitbrain.harness.store import (
     file_locks,
     marking,
@@ -40,6 +40,9 @@ LOCK = "lock"
 UNFINISHED = "unfinished"
 """The name of an empty file that exists while the history alone cannot give the run's results."""
 
+new_run_listeners: list[Callable[[Path], None]] = []
+"""Each is called with the directory of every run that this process begins."""
+
 _Record = TypeVar("_Record", bound=msgspec.Struct)
 
 
@@ -53,6 +56,8 @@ def create_run_directory(root: Path, name: str) -> Path:
         ownership.point_latest_link(root, f"{name}/{directory.name}")
     except OSError as error:
         raise make_unwritable_error(root, error) from error
+    for listener in new_run_listeners:
+        listener(directory)
     return directory
 
 
@@ -156,6 +161,8 @@ def read_test_record(directory: Path) -> TestRecord:
 
 def explain_absent_history(record: TestRecord | None) -> str:
     """Return why this kind of run never has a history, and how to replay it. Return "" for other runs."""
+    if record is not None and record.workload == PYTEST:
+        return f"This is the result of a pytest test, and has no history. {paths.PYTEST_LOG} has its output."
     if record is None or record.workload not in CORE_WORKLOADS:
         return ""
     return f"A run of {record.workload} records no history. Replay it with `{shlex.join(record.command)}`."

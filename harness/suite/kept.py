@@ -34,7 +34,7 @@ class KeptFile(pytest.File):
 
     def collect(self) -> Iterator[pytest.Item]:
         if not self._is_asked_for():
-            yield _SkippedItem.from_parent(self, name=self.path.parent.name)
+            yield SkippedItem.from_parent(self, name=self.path.parent.name)
             return
         from splitbrain.harness.reading.kept.entries import InvalidEntry, read_entry
 
@@ -57,7 +57,9 @@ class _EntryItem(pytest.Item):
         return self.path, 0, self.name
 
 
-class _SkippedItem(_EntryItem):
+class SkippedItem(_EntryItem):
+    """An entry that no argument has asked for."""
+
     def runtest(self) -> None:
         raise pytest.skip.Exception(f"run `pytest {DIRECTORY}/` for this", _use_item_location=True)
 

@@ -236,6 +236,13 @@ def test_their_plan_can_be_read() -> None:
     assert len(plan.read(EXAMPLES / "night.toml", [], seed=0).entries) > len(get_workload_class_paths())
 
 
+@pytest.mark.parametrize("file", [EXAMPLES / "night.toml", EXAMPLES.parent / "etcd" / "night.toml"])
+def test_their_plans_have_the_tests_of_the_tutorial(file: Path) -> None:
+    [table] = plan.read(file, [], seed=0).tests
+    [path] = table.test.paths
+    assert Path(path).samefile(EXAMPLES.parent / "etcd" / "test_etcd.py")
+
+
 def test_their_plan_has_real_processes_by_default_and_a_sweep() -> None:
     tables = tomllib.loads((EXAMPLES / "night.toml").read_text())["runs"]
     assert [table.get("world") for table in tables] == [None, "sim"]

@@ -56,7 +56,7 @@ def run(commands, directory, exit_code=0):
 
 def test_the_tutorials_show_whole_example_files_and_link_the_others():
     assert list_blocks(APPLICATION, "toml")[0] == (EXAMPLES / "app.toml").read_text()
-    assert list_blocks(EVERY_NIGHT, "toml") == [(EXAMPLES / "night.toml").read_text()]
+    assert list_blocks(EVERY_NIGHT, "toml") == [(one / "night.toml").read_text() for one in (EXAMPLES, ETCD)]
     linked = re.findall(r"\(\.\./examples/own-program/(.+?)\)", APPLICATION.read_text())
     files = {file.name for file in EXAMPLES.iterdir() if file.suffix in (".toml", ".py")}
     assert files == {"app.toml", "night.toml", *linked}
@@ -78,6 +78,14 @@ def store_project(tmp_path, real_processes):
 def test_the_store_of_the_first_tutorial_passes_its_five_tests(store_project):
     _, tests, _ = list_blocks(OWN_STORE, "sh")
     assert " 5 passed" in run(tests, store_project)
+
+
+@pytest.mark.nightly
+@needs("etcd", "etcdctl")
+def test_the_night_of_the_tutorial_runs_those_tests(store_project):
+    file = store_project / "night.toml"
+    file.write_text(file.read_text().partition("[[hunts]]")[0])
+    assert "All 5 runs were valid" in run("splitbrain night night.toml", store_project)
 
 
 @pytest.mark.nightly

@@ -38,6 +38,9 @@ jobs:
           sudo apt-get install --yes libnftables1
           sudo sysctl --write kernel.apparmor_restrict_unprivileged_userns=0 # real processes need it
           pip install ./vendor/splitbrain-*.whl # or from a repository: git+URL@COMMIT
+          # What the tests and hunts in night.toml need. These are for the tutorial's.
+          sudo apt-get install --yes etcd-server etcd-client
+          pip install requests
       - name: Fetch the nights before, for the history on the page
         uses: actions/cache/restore@v5
         with:

@@ -15,6 +15,8 @@ night:
     - rm -f splitbrain-night/index.html splitbrain-night/summary.md splitbrain-night/junit.xml # a failed installation would publish the cached ones
     - apt-get update && apt-get install --yes libnftables1
     - pip install ./vendor/splitbrain-*.whl # or from a repository: git+URL@COMMIT
+    # What the tests and hunts in night.toml need. These are for the tutorial's.
+    - apt-get install --yes etcd-server etcd-client && pip install requests
   script:
     - splitbrain clean --keep=3 --max-size=2GB splitbrain-night || true # there is none in the first night
     - splitbrain night night.toml --store=splitbrain-night # the open failures in kept-failures/ do not fail the job

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import replace
 from pathlib import Path
 
 from splitbrain.harness import store
@@ -10,19 +11,20 @@ from splitbrain.harness.campaigns.night import order, plan
 from splitbrain.harness.campaigns.night.demands import Demand
 from splitbrain.harness.options import Options, RunOptions, read_options, resolve
 from splitbrain.harness.records.standings import KeptRecord
-from splitbrain.harness.store.night import NightRecord
+from splitbrain.harness.store.night import EntryRecord, NightRecord
 from splitbrain.harness.store.night_files import read_recent_nights
 
 
 def plan_night(options: RunOptions | Options, path: Path | None) -> NightRecord:
     """Read the plan file, and return a new `NightRecord` with the planned runs.
 
-    Raises PlanError if the plan is invalid, or if it has hunts, which pytest cannot run.
+    Raises PlanError if the plan is invalid, or if it has hunts or tests, which pytest cannot run.
     """
     options = read_options(options)
     made = plan.read(path, plan.list_plan_override_arguments(options), resolve.choose_seed(options))
-    if made.hunts:
-        raise plan.PlanError(f"{path}: pytest does not run [[hunts]]; use `splitbrain night {path}`")
+    if made.hunts or made.tests:
+        tables = "[[hunts]]" if made.hunts else "[[tests]]"
+        raise plan.PlanError(f"{path}: pytest does not run {tables}; use `splitbrain night {path}`")
     return create_night_record(made, options)
 
 
@@ -32,6 +34,8 @@ def create_night_record(made: plan.Plan, options: RunOptions) -> NightRecord:
     Raises PlanError.
     """
     budget_seconds = made.budget_seconds if options.budget is None else plan.parse_duration(options.budget)
+    if made.tests:
+        made = replace(made, entries=[*_collect_tests(made, Path(options.store)), *made.entries])
     if made.record.path is not None:  # the built-in plan is meant for any budget
         _check_runs_can_fit(made, budget_seconds, Path(options.store))
     return NightRecord(
@@ -40,8 +44,17 @@ def create_night_record(made: plan.Plan, options: RunOptions) -> NightRecord:
         budget_seconds=budget_seconds,
         versions=store.collect_versions(),
         entries=order.order_entries(made.entries, read_recent_nights(Path(options.store))),
-        kept=read_kept_failures(entry.system for entry in made.entries),
+        kept=read_kept_failures(entry.system for entry in made.entries if entry.test is None),
     )
+
+
+def _collect_tests(made: plan.Plan, root: Path) -> list[EntryRecord]:
+    from splitbrain.harness.campaigns.night.pytest_collection import collect_entries  # it imports pytest
+
+    try:
+        return collect_entries(made.tests, root.resolve())
+    except plan.PlanError as error:
+        raise plan.PlanError(f"{made.record.path}: {error}") from error
 
 
 def _check_runs_can_fit(made: plan.Plan, budget_seconds: float, root: Path) -> None:

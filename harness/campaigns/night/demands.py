@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from splitbrain.harness.campaigns.night.transfer import SharedTable
 from splitbrain.harness.faults.kinds.images import DEFAULT_SECONDS
 from splitbrain.harness.options import RunOptions, resolve
+from splitbrain.harness.records.spec import PYTEST
 from splitbrain.harness.store.night import EntryRecord, read_plan
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
@@ -14,6 +15,8 @@ OVERHEAD_SECONDS = 20.0
 """The estimated time of a run besides its main phase: set-up, recovery and checking."""
 SWEEP_SECONDS = 10.0
 """The least time for which a simulated entry is worth starting."""
+TEST_SECONDS = 5.0
+"""The same for a pytest test, whose length is unknown."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,9 +33,12 @@ class Demand:
     is_elastic: bool = False
     """Whether those checks end with the budget, as they do in a hunt's own recordings."""
     image_turns: SharedTable | None = None
+    is_test: bool = False
 
     @classmethod
     def from_entry(cls, entry: EntryRecord, options: RunOptions) -> Demand:
+        if entry.test is not None:  # tests may share a port or a file, because pytest runs one at a time
+            return cls(options, frozenset([PYTEST]), is_test=True)
         places = frozenset(resolve.list_occupied_hosts(options))
         if get_world_traits(entry.world).is_simulated:
             return cls(options, places, is_simulated=True)
@@ -54,6 +60,8 @@ class Demand:
 
         The least time of elastic checks is that of one check and its confirmation.
         """
+        if self.is_test:
+            return TEST_SECONDS
         if self.is_simulated:
             return SWEEP_SECONDS
         checks = overhead if is_least and self.is_elastic else self.check_seconds

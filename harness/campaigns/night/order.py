@@ -6,7 +6,7 @@ Rules
 2. Entries that never ran come next, and then those that have waited longest. So several nights together cover
    a plan that is too long for one.
 3. Within each group, entries with more kinds of fault come first, because they find more.
-4. The tests of the architecture's claims precede all those groups, every night.
+4. The tests of the architecture's claims, and pytest's tests, precede all those groups, every night.
 5. The rows of the simulated order come last, and stay in that order. They run beside the other entries.
 """
 
@@ -72,7 +72,7 @@ def order_entries(entries: Iterable[EntryRecord], earlier: Sequence[NightRecord]
         plan = read_plan(entry)
         arranged.append((_compute_entry_priority(known), (not plan.mixture, -len(plan.kinds)), entry))
     ordered = [entry for *_, entry in sorted(arranged, key=lambda one: one[:2])]
-    return sorted(ordered, key=lambda entry: not is_claim_test(entry)) + rows
+    return sorted(ordered, key=lambda entry: not (is_claim_test(entry) or entry.test)) + rows
 
 
 def _identify(entry: EntryRecord) -> tuple[str, ...]:

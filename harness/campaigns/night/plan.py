@@ -20,6 +20,11 @@
     budget = "30min"                 # for each hunt
     checklist = "only"               # or "first", the default, or "off"
 
+    [[tests]]                        # pytest's tests, one at a time; they come before the runs too
+    paths = ["tests/cluster"]
+    args = "-m 'not slow'"
+    timeout = "10min"                # for each test
+
 Rules
 -----
 1. Keys are the options of a run, with the names and values that they have on the command line. A list gives
@@ -45,7 +50,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeGuard
 
 from splitbrain.harness import assembly, limits, registry
 from splitbrain.harness.campaigns.night.simulated_order import (
@@ -77,7 +82,7 @@ from splitbrain.harness.options import (
 )
 from splitbrain.harness.options.fault_plans import describe_with_plan_line, read_plan_text
 from splitbrain.harness.reading.index import claims
-from splitbrain.harness.records.spec import PROJECT_FIELDS, Spec
+from splitbrain.harness.records.spec import PROJECT_FIELDS, PYTEST, Spec
 from splitbrain.harness.records.system_files import is_system_file
 from splitbrain.harness.registry import UnknownName
 from splitbrain.harness.simulation import quick
@@ -85,7 +90,7 @@ from splitbrain.harness.simulation.cores import CORES
 from splitbrain.harness.simulation.seeds import SweepPlan
 from splitbrain.harness.simulation.topologies import DRAWABLE_FIELDS
 from splitbrain.harness.store.checklist import MODES, Mode
-from splitbrain.harness.store.night import EntryRecord, PlanRecord
+from splitbrain.harness.store.night import EntryRecord, PlanRecord, PytestRecord
 from splitbrain.harness.support.durations import convert_to_seconds
 from splitbrain.harness.support.terminal import make_printable
 from splitbrain.harness.support.text_files import InvalidToml, UnsupportedEncoding, parse_toml, read_text
@@ -109,6 +114,7 @@ seeds = 100    # proconsul's go on until the budget ends
 `simulated_order` replace its second table."""
 
 HUNT_BUDGET = "10min"
+TEST_TIMEOUT = "10min"
 
 _KEYS = ("system", "world", "workload", "nemesis")
 """The options that are fields of an entry. Together with its other options, they identify it across
@@ -152,6 +158,8 @@ class Plan:
     entries: list[EntryRecord]
     """The entries in the order of the file."""
     hunts: Sequence[PlannedHunt] = ()
+    tests: Sequence[EntryRecord] = ()
+    """An entry for each [[tests]] table, which `pytest_collection` replaces by those of its tests."""
 
 
 class Trial(NamedTuple):
@@ -179,17 +187,19 @@ def read(path: Path | None, given: Sequence[str], seed: int) -> Plan:
     try:
         budget = parse_duration(content.pop("budget", "1h"))
         runs, hunt_tables = content.pop("runs", []), content.pop("hunts", [])
+        test_tables = content.pop("tests", [])
         survey = content.pop("survey", False)
         if not isinstance(survey, bool):
             raise PlanError(f"survey: must be true or false, not {survey!r}")
         if content:
             raise PlanError(
-                f"no key {next(iter(content))!r}; there are budget, survey, [[runs]] and [[hunts]]"
+                f"no key {next(iter(content))!r}; there are budget, survey, [[runs]], [[hunts]] and [[tests]]"
             )
         hunts = _list_hunts(hunt_tables, given, directory)
+        tests = _list_test_tables(test_tables, given, directory, seed)
         if (
             not isinstance(runs, list)
-            or not (runs or survey or hunts)
+            or not (runs or survey or hunts or tests)
             or not all(isinstance(one, dict) for one in runs)
         ):
             raise PlanError("the plan has no runs: add a [[runs]] table")
@@ -209,14 +219,16 @@ def read(path: Path | None, given: Sequence[str], seed: int) -> Plan:
                 raise PlanError(f"[[runs]] number {number}: {error}") from error
         if survey:
             entries.update((entry.key, entry) for entry in _list_survey_entries(given, seed))
-        if not entries and not hunts:
+        if not (entries or hunts or tests):
             raise PlanError(f"the plan has no runs: no row of the survey has {' '.join(given)}")
     except (PlanError, limits.LimitExceeded) as error:
         raise PlanError(f"{name}: {error}") from error
     planned = [*entries.values()]
     if path is None:
         planned = _drop_impossible_entries(planned, given)
-    return Plan(PlanRecord(path=None if path is None else str(path), text=text), budget, planned, hunts)
+    return Plan(
+        PlanRecord(path=None if path is None else str(path), text=text), budget, planned, hunts, tests
+    )
 
 
 def list_order_rows(overrides: Sequence[str], seed: int) -> list[EntryRecord]:
@@ -321,16 +333,16 @@ def _check_combination_limit(tables: list[dict[str, Any]], kind: str = "runs") -
         limits.PLAN_COMBINATIONS.check(total, f"[[{kind}]] number {number}")
 
 
-def parse_duration(text: object) -> float:
+def parse_duration(text: object, key: str = "budget") -> float:
     """Parse a time such as "8h", "1h30min", "45 min" or a plain number into seconds. Raises PlanError."""
     if (seconds := convert_to_seconds(text)) is not None:
         return seconds
-    raise PlanError(f'budget: must be a time like "8h" or "90min", not {text!r}')
+    raise PlanError(f'{key}: must be a time like "8h" or "90min", not {text!r}')
 
 
 def parse_entry_options(entry: EntryRecord, store: Path) -> RunOptions:
     """Decode and validate a stored entry's options, including its seed and `store`. Raises WrongOption."""
-    words = [f"--{key}={getattr(entry, key)}" for key in _KEYS]
+    words = [] if entry.test else [f"--{key}={getattr(entry, key)}" for key in _KEYS]
     return parse_run_options([*words, *entry.options, f"--seed={entry.seed}", f"--store={store}"])
 
 
@@ -421,6 +433,72 @@ def _list_hunts(tables: Any, override_arguments: Sequence[str], directory: Path)
         except (PlanError, WrongOption, UnknownName) as error:
             raise PlanError(f"[[hunts]] number {number}: {error}") from error
     return hunts
+
+
+def _list_test_tables(tables: Any, overrides: Sequence[str], directory: Path, seed: int) -> list[EntryRecord]:
+    """Return the value of `Plan.tests`. Raises PlanError."""
+    if not isinstance(tables, list) or not all(isinstance(table, dict) for table in tables):
+        raise PlanError("tests: must be [[tests]] tables")
+    entries = []
+    for number, table in enumerate(tables, 1):
+        try:
+            test = _parse_test_table(table, number, directory)
+        except PlanError as error:
+            raise PlanError(f"[[tests]] number {number}: {error}") from error
+        entries.append(
+            EntryRecord(
+                system=PYTEST,
+                world=PYTEST,
+                workload="",
+                nemesis="none",
+                options=[*overrides],
+                seed=seed,
+                test=test,
+            )
+        )
+    return entries
+
+
+def _parse_test_table(table: dict[str, Any], number: int, directory: Path) -> PytestRecord:
+    for key in table:
+        if key not in ("paths", "args", "timeout"):
+            raise PlanError(f"no key {key!r}; there are paths, args and timeout")
+    paths = table.get("paths")
+    paths = [paths] if isinstance(paths, str) else paths
+    if not (_is_list_of_words(paths) and paths and all(paths)):
+        raise PlanError('paths: must be a path or a list of paths, as in paths = ["tests/"]')
+    arguments = table.get("args", [])
+    try:
+        arguments = shlex.split(arguments) if isinstance(arguments, str) else arguments
+    except ValueError as error:
+        raise PlanError(f"args: {str(error).lower()}") from error
+    if not _is_list_of_words(arguments):
+        raise PlanError('args: must be a command line or a list of its words, as in args = "-k failover"')
+    try:
+        os.fsencode(" ".join([*paths, *arguments]))
+    except UnicodeEncodeError as error:
+        raise PlanError(
+            f"this locale has only {error.encoding} for paths and args; set LANG=C.UTF-8"
+        ) from error
+    return PytestRecord(
+        table=number,
+        paths=[_locate_tests(path, directory) for path in paths],
+        arguments=shlex.join(arguments),
+        timeout_seconds=parse_duration(table.get("timeout", TEST_TIMEOUT), "timeout"),
+    )
+
+
+def _is_list_of_words(value: Any) -> TypeGuard[list[str]]:
+    return isinstance(value, list) and all(isinstance(one, str) and "\0" not in one for one in value)
+
+
+def _locate_tests(path: str, directory: Path) -> str:
+    """Return a path, which may end in a test's name, relative to the working directory. Raises PlanError."""
+    file, separator, name = path.partition("::")
+    for place in (directory / file, Path(file)):
+        if os.path.exists(place):
+            return f"{os.path.relpath(place)}{separator}{name}"
+    raise PlanError(f"paths: {file}: no such file or directory")
 
 
 def check_hunt_fallback(options: RunOptions) -> str:

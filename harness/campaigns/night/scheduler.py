@@ -3,11 +3,11 @@
 Rules
 -----
 1. `WorkerPool` decides how many entries run at once. A simulated entry has a low priority, because it does
-   not depend on real time. Two entries never share a host.
+   not depend on real time. Two entries never share a host, and pytest's tests run one at a time.
 2. The next entry is the first of the plan that fits in the remaining time, with two exceptions. After a
    failure on real processes, the matching simulated entry goes next, because it can be shrunk. And a
    simulated entry, which needs a processor all the time, is paired with a real one, which hardly does.
-   Neither exception overtakes the test of a claim (`harness.reading.index.claims`).
+   Neither exception overtakes a pytest test, or the test of a claim (`harness.reading.index.claims`).
 3. A worker's update is saved before the worker continues, so its death costs only its own entry.
 4. However the night ends, its workers end first, and the record has their states. If the night is killed, its
    workers die too, and `harness.store.night_files.read` reports them as interrupted.
@@ -91,7 +91,8 @@ class Scheduler:
         self._on_change, self._on_wait = on_change, on_wait
         self.record = writer.record
         if writer.is_resumed and self.record.hunt is None:
-            self.record.kept = read_kept_failures(entry.system for entry in self.record.entries)
+            runs = (entry for entry in self.record.entries if entry.test is None)
+            self.record.kept = read_kept_failures(entry.system for entry in runs)
         self._writer = writer
         self._root = root
         self._machines = self._row_pool = machines
@@ -272,7 +273,8 @@ class Scheduler:
             if entry.stride:
                 return True, entry.tried > 0, is_like_running, is_like_last, entry.tried * entry.stride
             is_urgent = entry.priority == FAILED_FOR_REAL
-            return not is_claim_test(entry), not is_urgent, is_like_running, is_like_last, 0.0
+            is_first = is_claim_test(entry) or entry.test is not None
+            return not is_first, not is_urgent, is_like_running, is_like_last, 0.0
 
         return min(possible, key=compute_priority, default=None)
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from splitbrain.harness import assembly, store
-from splitbrain.harness.campaigns.night import plan, trial
+from splitbrain.harness.campaigns.night import plan, pytest_results, trial
 from splitbrain.harness.campaigns.night.runs import record_outcome
 from splitbrain.harness.campaigns.night.simulated_order import build_seed_record, build_sweep_plan
 from splitbrain.harness.options import rerun, resolve
@@ -51,6 +51,8 @@ def record_stall(entry: EntryRecord, reason: str, root: Path, *, earlier_runs: i
 
 def _build_test_record(entry: EntryRecord, run: RunRecord, root: Path, is_trial: bool) -> TestRecord:
     """Describe the run without contacting its hosts, which may be what the worker was waiting for."""
+    if entry.test is not None:
+        return pytest_results.build_record(entry)
     options = plan.parse_entry_options(entry, root)
     if get_world_traits(entry.world).is_simulated and not is_trial:
         seed = entry.seed if run.seed is None else run.seed

@@ -24,6 +24,7 @@ from splitbrain.harness import assembly, limits, registry, store
 from splitbrain.harness.campaigns.night import plan, reruns, transfer
 from splitbrain.harness.campaigns.night.context import TrialContext
 from splitbrain.harness.campaigns.night.gate import Gate
+from splitbrain.harness.campaigns.night.pytest_runs import run_test_entry
 from splitbrain.harness.campaigns.night.runs import EntryRuns, RunRequest
 from splitbrain.harness.campaigns.night.sweeps import (
     has_seeds_left,
@@ -174,6 +175,8 @@ class EntryRunner:
         try:
             if isinstance(runs, TrialRuns):
                 self._run_trial(runs)
+            elif entry.test is not None:
+                run_test_entry(runs)
             elif entry.stride:
                 take_turn(runs, self._job.turn_seeds)
             elif runs.is_simulated:

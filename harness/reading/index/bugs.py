@@ -138,6 +138,8 @@ def _is_inconclusive_problem_obsolete(problem: Bug, later_runs: Sequence[RunSumm
     if not problem.runs:
         return True
     last = problem.last
+    if last.is_of_pytest:  # another test's start says nothing about this one's
+        return False
     return last.outcome == "setup failed" and any(
         (run.system, run.world) == (last.system, last.world) and run.outcome != "setup failed"
         for run in later_runs

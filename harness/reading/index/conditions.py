@@ -10,7 +10,7 @@ import hashlib
 
 import msgspec
 
-from splitbrain.harness.records.spec import IDLE, Spec
+from splitbrain.harness.records.spec import IDLE, PYTEST, Spec
 from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.store.commands import has_run_options
 
@@ -52,7 +52,7 @@ class Conditions(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, 
 
 def collect_conditions(test: TestRecord, results: Results) -> Conditions:
     ignored = _IGNORED | _MEASURED if test.capacity else _IGNORED
-    if test.workload != IDLE and not has_run_options(test.command):
+    if test.workload not in (IDLE, PYTEST) and not has_run_options(test.command):
         ignored -= {"seed"}  # it tells one replayed script from another
     if test.origin is not None and "client" in test.origin.implied:
         ignored |= {"client"}  # its path differs from one checkout to the next

@@ -22,9 +22,10 @@ from typing import IO, Any
 import msgspec
 
 from splitbrain.harness import store
+from splitbrain.harness.faults.operations import SCRIPT
 from splitbrain.harness.reading.index.conditions import Conditions, collect_conditions
 from splitbrain.harness.records import formats
-from splitbrain.harness.records.spec import IDLE
+from splitbrain.harness.records.spec import IDLE, PYTEST
 from splitbrain.harness.records.standings import Standing, count_outcome
 from splitbrain.harness.store import Outcome, Results, StoreError, TestRecord, file_locks, ownership, paths
 from splitbrain.harness.store.redaction import redact_argument
@@ -81,6 +82,11 @@ class RunSummary(msgspec.Struct, kw_only=True, omit_defaults=True, gc=False):
         """The outcome for exit codes, in which an open failure is `allowed`."""
         return count_outcome(self.outcome, self.standings)
 
+    @property
+    def is_of_pytest(self) -> bool:
+        """Whether a user's test has made the run, so that only that test repeats it."""
+        return self.nemesis == SCRIPT or self.system == PYTEST
+
     def is_open(self, key: str) -> bool:
         return any(standing.key == key and standing.status == "open" for standing in self.standings)
 
@@ -125,7 +131,7 @@ def summarize_run(run: str, night: str, test: TestRecord, results: Results) -> R
         system=test.system,
         version=describe_tested_version(test),
         world=test.world,
-        workload=test.name if test.workload == IDLE else test.workload,
+        workload=test.name if test.workload in (IDLE, PYTEST) else test.workload,
         nemesis=test.nemesis,
         options=format_distinguishing_options(_list_non_default_options(test)),
         outcome=results.outcome,
@@ -168,6 +174,8 @@ def format_distinguishing_options(options: Iterable[str]) -> str:
 
 
 def _list_non_default_options(test: TestRecord) -> Iterator[str]:
+    if test.workload == PYTEST:
+        return
     if test.reads != "consistent":
         yield f"--reads={test.reads}"
     nodes = len(test.nodes) // test.datacenters

@@ -133,6 +133,7 @@ def _index_entries_by_configuration(
             ),
         ): entry
         for entry in planned.entries
+        if entry.test is None  # only its runs know their systems
     }
 
 

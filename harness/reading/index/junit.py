@@ -111,7 +111,8 @@ def _add_test_case(
     outcome = run.counted_outcome
     problems = [failure for failure in view.failures if run.symptoms and run in failure.runs]
     if words.is_excused(run):
-        reasons = dict.fromkeys(f"{kept.name or 'survey'}: {kept.reason}" for kept in run.standings)
+        source = "test" if run.is_of_pytest else "survey"
+        reasons = dict.fromkeys(f"{kept.name or source}: {kept.reason}" for kept in run.standings)
         SubElement(case, "skipped", message=_sanitize_for_xml(f"Open failure ({'; '.join(reasons)})"))
     elif outcome not in KEPT | FAILED and not needs_verdict:
         SubElement(case, "skipped", message=_sanitize_for_xml(run.said))
@@ -146,10 +147,8 @@ def _name_reason(reason: Reason) -> str:
 def _list_skipped_cases(view: NightView) -> Iterator[tuple[str, str]]:
     for entry in view.planned.entries if view.planned is not None else ():
         if entry.state in ("skipped", "planned", "interrupted"):
-            yield (
-                ", ".join([entry.workload, entry.nemesis, *entry.redacted_options]),
-                entry.reason or entry.state,
-            )
+            parts = [entry.workload] if entry.test else [entry.workload, entry.nemesis]
+            yield ", ".join([*parts, *entry.redacted_options]), entry.reason or entry.state
     for reason in view.judgement.reasons:
         if reason.hunt and reason.outcome in KEPT:
             yield _name_reason(reason), describe_reason(reason, is_lone_hunt=bool(view.hunt))

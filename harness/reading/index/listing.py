@@ -87,6 +87,10 @@ class ListedFailure:
         shown = {sighting.key for sighting in (self.main, *self.variants)}
         return [format_title(key) for key in self.keys if key not in shown]
 
+    @property
+    def _is_of_pytest(self) -> bool:
+        return any(run.run == self.main.run and run.is_of_pytest for run in self.runs)
+
     def describe_runs(self) -> str:
         """Say how often the failure showed, and what its reruns have found."""
         if self.group is None:
@@ -102,7 +106,9 @@ class ListedFailure:
         """Say what the kept failures have to do with this one, or return ""."""
         standing = self.standing
         if standing.status == "open":
-            source = f"Kept as {standing.name}" if standing.name else "A known result of the survey"
+            if standing.name:
+                return f"Kept as {standing.name}: {standing.reason}"
+            source = "Expected by its test" if self._is_of_pytest else "A known result of the survey"
             return f"{source}: {standing.reason}"
         if standing.status == "back again":
             return f"It is back again: {standing.name} is marked as fixed."
@@ -120,6 +126,8 @@ class ListedFailure:
     ) -> str | None:
         """Return the command that keeps the failure, or None if it is kept already or its run is gone."""
         if self.standing.status != "new" or not (root / self.main.run).is_dir():
+            return None
+        if self._is_of_pytest:  # no scenario repeats a test's steps
             return None
         is_empty = any(run.run == self.main.run and not run.operations for run in self.runs)
         if is_empty and not (root / self.main.run / "history.jsonl").exists():

@@ -42,9 +42,17 @@ _WORDS: Mapping[Code, tuple[str, str]] = {
     ),
     "untested-promise": ("Unknown: the promise {first} was never tested", "Never tested: {names}."),
     "no-verdict": ("{nothing}, but some runs had no verdict", "A run has no verdict."),
+    "late-test": (
+        "{nothing}, but the budget ended before the tests",
+        "The budget ended before the tests did.",
+    ),
     "unfinished": ("{nothing}, but some runs did not finish", "A run did not finish."),
     "nothing-tested": ("Nothing was tested", "No run has come to a verdict."),
     "untested-system": ("{nothing}, but {system} was not tested", "{system} got no run."),
+    "skipped-tests": (
+        "{nothing}, but a table's tests were all skipped",
+        "All tests of [[tests]] number {table} were skipped.",
+    ),
     "absent": ("", "{system} is not available on this machine."),
     "out-of-time": ("", "A run did not fit into the budget."),
     "excluded": ("", "A run was left out."),
@@ -65,7 +73,7 @@ def describe_reason(reason: Reason, *, is_lone_hunt: bool) -> str:
     sentence = _WORDS[reason.code][1].format(**_list_fields(reason, is_lone_hunt=is_lone_hunt))
     detail = (reason.entry.reason or reason.entry.summary).strip().partition("\n")[0] if reason.entry else ""
     is_out_of_time = reason.entry is not None and reason.entry.reason_code == OUT_OF_TIME
-    if reason.code in ("nothing-tested", "untested-system") and is_out_of_time:
+    if reason.code in ("nothing-tested", "untested-system", "late-test") and is_out_of_time:
         return f"{sentence} Raise the budget."
     if any(name.startswith(AVAILABLE) for name in reason.names):
         return f"{sentence} {AVAILABILITY_ADVICE}"
@@ -84,6 +92,7 @@ def _list_fields(reason: Reason, *, is_lone_hunt: bool) -> dict[str, str]:
     return {
         "subject": "The hunt" if is_lone_hunt else f"Hunt {reason.hunt}" if reason.hunt else "The night",
         "system": reason.entry.system.rpartition("/")[2] if reason.entry else "",
+        "table": str(reason.entry.test.table) if reason.entry and reason.entry.test else "",
         "names": ", ".join(names),
         "first": "".join(names[:1]) + f" and {len(names) - 1} more" * bool(names[1:]),
     }

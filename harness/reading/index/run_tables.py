@@ -70,7 +70,11 @@ def list_tests_not_run(view: NightView) -> dict[str, list[str]]:
     """Return the planned or recent tests that the night has not run, under a heading for each reason."""
     groups: defaultdict[str, defaultdict[str, list[str]]] = defaultdict(lambda: defaultdict(list))
     for entry in view.planned.entries if view.planned is not None and view.hunt is None else ():
-        if entry.state in ("planned", "skipped"):
+        if entry.test is not None:
+            if entry.state in ("planned", "skipped", "interrupted"):
+                file, _, name = entry.workload.partition("::")
+                groups[entry.reason or "not started yet"][file].append(name or "all its tests")
+        elif entry.state in ("planned", "skipped"):
             test = _name_test(entry.system, entry.world, entry.workload, " ".join(entry.redacted_options))
             groups[entry.reason or "not started yet"][test].append(words.describe_nemesis(entry.nemesis))
     for cell in (cell for grid in view.grids for row in grid.rows for cell in row.cells):

@@ -21,7 +21,8 @@ from splitbrain.harness.reading.index.view import NightView
 from splitbrain.harness.reading.judge.reasons import Reason
 from splitbrain.harness.reading.report.formatting import KNOWN_FAILURE, OUTCOME_NAMES, Tone
 from splitbrain.harness.reading.report.formatting import TONES as TONES
-from splitbrain.harness.records.failure_kinds import format_title
+from splitbrain.harness.records.failure_kinds import NOT_SET_UP, format_title
+from splitbrain.harness.records.spec import PYTEST
 from splitbrain.harness.records.world_traits import get_built_in_traits
 from splitbrain.harness.store import KEPT
 from splitbrain.harness.store.commands import shorten_path
@@ -60,7 +61,7 @@ def _describe_objection(view: NightView, reason: Reason) -> str:
     if not (view.runs or view.has_ended):
         return "Nothing was checked"
     is_self_evident = reason.code in ("failed", "stopped", "ended-wait", "running")
-    if not (is_self_evident or any(run.operations for run in view.runs)):
+    if not (is_self_evident or any(run.operations or run.is_of_pytest for run in view.runs)):
         return NOTHING_TESTED
     if reason.code == "empty-hunt" and view.hunt and view.hunt.describe_untried(with_names=False):
         return _describe_gaps(view)
@@ -269,6 +270,8 @@ def list_other_symptoms(bug: Bug) -> list[str]:
 
 def format_symptom(run: RunSummary, symptom: str) -> str:
     """Return a symptom of a run for display, unmasked if the run has its evidence."""
+    if run.system == PYTEST and symptom == NOT_SET_UP:
+        return "A test did not start"
     return (
         choose_title(symptom, run.get_evidence(symptom))
         if symptom in run.list_causes()
@@ -311,6 +314,8 @@ def format_series_label(key: Key) -> str:
 
 def format_system_and_world(system: str, world: str) -> str:
     """Return a phrase such as "etcd in Docker containers"."""
+    if system == PYTEST:
+        return "pytest, apart from any cluster"
     return f"{system} {get_built_in_traits(world).description or f'in the {world} world'}"
 
 

@@ -11,6 +11,8 @@ Rules
    the real ones.
 4. Each hunt needs verdicts of its own (`harness.reading.judge.hunts`), unless it is left out as in rule 3.
 5. A hunt that had to give up counts as a failed set-up, unless it has found a failure.
+6. A pytest test that the budget leaves out is no pass. One that skips itself is only named, but each
+   [[tests]] table needs a test that has run.
 """
 
 from __future__ import annotations
@@ -88,6 +90,7 @@ def judge_night(
         reasons.append(Reason("nothing-tested", entry=next(iter(entries), None)))
     elif any(record.plan.path for record in records):
         reasons += (Reason("untested-system", entry=entry) for entry in _list_untested_systems(entries))
+        reasons += (Reason("skipped-tests", entry=entry) for entry in _list_skipped_tables(entries))
     codes = get_args(Code)
     reasons.sort(key=lambda reason: (WEIGHT.index(reason.outcome), codes.index(reason.code)))
     return NightJudgement(combine_reasons(reasons), reasons)
@@ -98,15 +101,30 @@ def _list_untested_systems(entries: Sequence[EntryRecord]) -> list[EntryRecord]:
     tested = {entry.system for entry in entries if entry.outcomes}
     first_skips: dict[str, EntryRecord] = {}
     for entry in entries:
-        if entry.state == "skipped" and entry.known is None and entry.system not in tested:
+        if entry.state == "skipped" and not (entry.known or entry.test) and entry.system not in tested:
             first_skips.setdefault(entry.system, entry)
     return [*first_skips.values()]
+
+
+def _list_skipped_tables(entries: Sequence[EntryRecord]) -> list[EntryRecord]:
+    """Return the first test of each [[tests]] table whose tests have all skipped themselves."""
+    tables: dict[int, list[EntryRecord]] = {}
+    for entry in entries:
+        if entry.test is not None:
+            tables.setdefault(entry.test.table, []).append(entry)
+    return [
+        tests[0]
+        for tests in tables.values()
+        if all(test.state == "skipped" and test.reason_code != OUT_OF_TIME for test in tests)
+    ]
 
 
 def _judge_entry(entry: EntryRecord) -> Iterator[Reason]:
     for run in entry.list_runs_without_pass():
         yield from (reason._replace(entry=entry) for reason in _judge_run(run))
-    if entry.state == "skipped":
+    if entry.test is not None and entry.reason_code == OUT_OF_TIME:
+        yield Reason("late-test", entry=entry)
+    elif entry.state == "skipped":
         yield _judge_skip(entry)
     elif entry.state != "done" or not entry.outcomes:
         yield Reason("unfinished", entry=entry)
@@ -148,7 +166,7 @@ def list_uncounted_runs(records: Sequence[NightRecord]) -> frozenset[str]:
         for entry in record.entries:
             for run in entry.runs:
                 has_verdict = run.counted_outcome in KEPT | FAILED
-                is_stopped = run.outcome is None and entry.reason_code == STOPPED
+                is_stopped = run.outcome is None and (entry.reason_code == STOPPED or entry.test is not None)
                 is_repeated = run.role in ("failed start", "cross-check") or id(entry) not in counted
                 lacks_evidence = run.trial and run.trial.symptoms[:1] == [LACKS_EVIDENCE]
                 if not has_verdict and (is_stopped or is_repeated or lacks_evidence):

@@ -95,7 +95,7 @@ def write_issues(analysis: Analysis) -> None:
     """Replace the run's issues with one for each of its failures. Raises OSError."""
     run = analysis.run
     ownership.remove_issues(run.directory)
-    if run.test is None or run.results is None or run.results.outcome not in FAILED:
+    if run.test is None or not run.has_issue:
         (run.directory / FILE).unlink(missing_ok=True)  # a new check may have changed the verdict
         return
     # The analysis may have relabelled some evidence, but links use the stored keys.

@@ -25,7 +25,7 @@ from splitbrain.harness.history.op import InvalidEventLine, decode_lines
 from splitbrain.harness.records import node_files
 from splitbrain.harness.records.failure_kinds import get_kind
 from splitbrain.harness.records.leadership import LeadershipRecord
-from splitbrain.harness.records.spec import CORE_WORKLOADS
+from splitbrain.harness.records.spec import CORE_WORKLOADS, PYTEST
 from splitbrain.harness.store import (
     FAILED,
     Results,
@@ -147,9 +147,15 @@ class StoredRun:
         return explain_absent_history(self.test) or unreadable
 
     @property
-    def is_of_core(self) -> bool:
-        """Whether a core's own simulator made the run. Its record has borrowed nodes, reads and faults."""
-        return self.test is not None and self.test.workload in CORE_WORKLOADS
+    def has_cluster(self) -> bool:
+        """False for a run of a core or a plain test. Its nodes, reads and faults are placeholders."""
+        return self.test is None or self.test.workload not in (*CORE_WORKLOADS, PYTEST)
+
+    @property
+    def has_issue(self) -> bool:
+        """Whether the run has a failure for the system's bug tracker. A plain test names no system."""
+        is_plain_test = self.test is not None and self.test.workload == PYTEST
+        return self.results is not None and self.results.outcome in FAILED and not is_plain_test
 
     @property
     def name(self) -> str:

@@ -50,13 +50,13 @@ def write(directory: Path) -> Path:
     if embedded_run.is_restored(directory):  # a new report would lack the logs
         return directory / embedded_run.REPORT
     analysis = story.analyze(load(directory))
-    has_failed = analysis.run.results is not None and analysis.run.results.outcome in FAILED
     is_private = private_logs.has_private_logs(analysis.run)
     if is_private:
         packed = _compress_to_base64(_encode_json(private_logs.collect_logs(analysis)))
         pages.write(directory / LOGS, f'window.privateLogs = "{packed}";\n')
     page = pages.write(
-        directory / "report.html", _render(analysis, has_issue=has_failed, has_logs=not is_private)
+        directory / "report.html",
+        _render(analysis, has_issue=analysis.run.has_issue, has_logs=not is_private),
     )
     issue.write_issues(analysis)
     return page

@@ -189,6 +189,7 @@ def assert_contains(found, stored):
         ("format-7/planned-exits/verdicts.json", lambda path: run_directory.read_results(path.parent)),
         ("format-7/hint/verdicts.json", lambda path: run_directory.read_results(path.parent)),
         ("format-7/hunt/night.json", lambda path: night_files.read(path.parent)),
+        ("format-8/tests/night.json", lambda path: night_files.read(path.parent)),
         ("format-7/samples.json", lambda path: samples.read(path.parent)),
         ("format-6/night.json", lambda path: night_files.read(path.parent)),
         ("format-6/runs/wan-gossip/test.json", lambda path: run_directory.read_test_record(path.parent)),

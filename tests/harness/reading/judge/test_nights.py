@@ -48,6 +48,11 @@ def build_unrun(state, code="", system="etcd"):
     return replace(build_trial("valid"), system=system, state=state, reason="why", reason_code=code, runs=[])
 
 
+def as_test(entry, table=1):
+    test = night.PytestRecord(table=table, paths=["."], timeout_seconds=60)
+    return replace(entry, system="pytest", world="pytest", test=test)
+
+
 def build_night(*entries):
     return replace(build_hunt(*entries), hunt=None, plan=night.PlanRecord(path="night.toml", text=""))
 
@@ -82,6 +87,10 @@ GOOD_HUNT = build_hunt(build_trial("valid", "kill db"))
         ([build_unrun("skipped")], [], "unknown", [UNRUN, "excluded"]),
         ([build_unrun("skipped", "", PASS.system)], [], "valid", ["excluded"]),
         ([build_unrun("interrupted")], [], "unknown", ["unfinished"]),
+        ([as_test(PASS), as_test(build_unrun("skipped"))], [], "valid", ["excluded"]),
+        ([as_test(PASS), as_test(build_unrun("skipped"), 2)], [], "unknown", ["skipped-tests", "excluded"]),
+        ([as_test(PASS), as_test(build_unrun("skipped", night.OUT_OF_TIME))], [], "unknown", ["late-test"]),
+        ([as_test(build_unrun("interrupted", night.OUT_OF_TIME))], [], "unknown", ["late-test"]),
         ([replace(build_run("valid"), state="interrupted")], [], "unknown", ["unfinished"]),
         ([build_unrun("done")], [], "unknown", ["unfinished"]),
         ([build_run("invalid", is_open=True)], [], "valid", []),
@@ -91,6 +100,11 @@ GOOD_HUNT = build_hunt(build_trial("valid", "kill db"))
 def test_a_passing_run_hides_nothing_beside_it(entries, hunts, outcome, codes):
     judgement = judge_night([build_night(PASS, *entries), *hunts])
     assert (judgement.outcome, [reason.code for reason in judgement.reasons]) == (outcome, codes)
+
+
+def test_a_passing_test_does_not_stand_in_for_the_real_runs():
+    record = build_night(as_test(PASS), build_unrun("skipped", night.NO_WORLD))
+    assert judge_night([record]).reasons[0].code == "no-world"
 
 
 @pytest.mark.parametrize("record", [build_night(PASS), GOOD_HUNT])
