@@ -4,6 +4,7 @@ Verifies
     that on each node, some operation both began and completed `ok` within `recovery` seconds after the last
     heal. An `invalid` verdict is a liveness failure, not a safety failure. If a node's first success comes
     later, an operation must show that it did not serve at the deadline. A lost race for a lock does not.
+    A node that was removed from the cluster need not serve.
 
 Does not verify
     availability during faults, which is only reported: a system may give up availability in a partition
@@ -28,6 +29,7 @@ import numpy as np
 from splitbrain.checkers.deadlines import allow_for_backoff
 from splitbrain.checkers.service_account import ERROR, SUCCESS, Attempts, get_service_account
 from splitbrain.harness.errors import ErrorCode
+from splitbrain.harness.faults.members import find_former_members
 from splitbrain.harness.faults.operations import is_fault_operation
 from splitbrain.harness.faults.timeline import find_last_heal_time_ns
 from splitbrain.harness.history import History
@@ -91,7 +93,9 @@ class Availability:
                 "Recovery cannot be judged: a fault was not healed, or may have left lasting damage.", details
             )
         bound = heal + int(self.recovery * 1e9)
+        former = find_former_members(history)
         nodes = self.nodes or _find_nodes_with_checkable_recovery(attempts, heal, bound)
+        nodes = tuple(node for node in nodes if node not in former)
         if not nodes:
             return self._build_unknown_verdict(
                 "No client talked to any node: there is nothing to judge.", details

@@ -30,7 +30,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 import msgspec
@@ -49,6 +49,7 @@ from splitbrain.harness.faults.kinds import (
 )
 from splitbrain.harness.faults.kinds.links import DROPPED, UNUSED_CLIENT_LINKS
 from splitbrain.harness.faults.kinds.record import PLANNED_FAULT, decode_leniently
+from splitbrain.harness.faults.members import find_members_at, list_all_members
 from splitbrain.harness.faults.operations import AWAIT_MOMENT, list_fault_operations
 from splitbrain.harness.faults.replayed import MISSED_FAULT, get_replayed_name, list_missed_faults
 from splitbrain.harness.faults.timeline import (
@@ -137,7 +138,10 @@ class FaultEffectiveness:
         effective = list_effective_faults(history)
         clients = get_service_account(history).attempts
         states = {state.begin_ns: state for state in list_cluster_fault_states(history)}
-        accounts = [self._summarize_fault(fault, history, states) for fault in effective[:FAULTS_MAX]]
+        accounts = [
+            self._with_members_at(history, fault)._summarize_fault(fault, history, states)
+            for fault in effective[:FAULTS_MAX]
+        ]
         details: dict[str, Any] = {"faults": accounts} if accounts else {}
         if len(effective) > FAULTS_MAX:
             details["faults not told"] = len(effective) - FAULTS_MAX
@@ -213,7 +217,7 @@ class FaultEffectiveness:
             )
             if not self.has_system_file and unserved.kind != "majority-unasked":
                 advice = ""
-            elif self.has_via or self._list_proxies(clients):
+            elif self.has_via or self._list_proxies(history, clients):
                 advice = " If the nodes are unlike services, name those that get requests in `requests_to`."
             return self._build_inadequate_test_verdict(
                 "No operation succeeded during the faults, although a majority of the servers was connected: "
@@ -286,7 +290,9 @@ class FaultEffectiveness:
 
     def _describe_missing_failover(self, history: History, effective: Sequence[Fault]) -> str | None:
         """Return a warning if faults separated the leader from a majority, and no failover was seen."""
-        aimed = [(fault, others) for fault in effective if (others := self._find_leader_candidates(fault))]
+        aimed = [
+            (fault, others) for fault in effective if (others := self._find_leader_candidates(history, fault))
+        ]
         if not aimed or any(_has_failed_over(history, fault, others) for fault, others in aimed):
             return None
         if not any(fault.leaders or fault.record.lookups for fault in effective):
@@ -319,13 +325,16 @@ class FaultEffectiveness:
         def is_replaceable(absence: Absence) -> bool:
             if self.requests_to:
                 return any(absence.away < set(replicas) for replicas in self.services)
-            return self._is_majority(absence.rest)
+            return absence.state.is_majority(absence.rest, self.servers)
 
-        if any(_has_failed_over(history, fault, self._find_leader_candidates(fault)) for fault in effective):
+        if any(
+            _has_failed_over(history, fault, self._find_leader_candidates(history, fault))
+            for fault in effective
+        ):
             return None
         return find_missing_takeover(history, self.nodes, is_replaceable)
 
-    def _find_leader_candidates(self, fault: Fault) -> frozenset[str]:
+    def _find_leader_candidates(self, history: History, fault: Fault) -> frozenset[str]:
         """Return the nodes among which a new leader can be elected while this fault isolates the old one.
 
         The set is empty if the fault did not hit the leader, or leaves no majority connected.
@@ -333,12 +342,14 @@ class FaultEffectiveness:
         record = fault.record
         if not fault.kind_definition.isolates_nodes:
             return frozenset()
-        left = ClusterFaultState(0, 0, cut=frozenset(record.cut or ()), dead=fault.nodes)
-        largest = next(filter(self._is_majority, left.find_connected_components(self.nodes)), frozenset())
-        if not has_hit_leader(fault, frozenset(self.nodes) - largest):
+        members = find_members_at(history, self.nodes, fault.begin_ns)
+        left = replace(members, cut=frozenset(record.cut or ()), dead=fault.nodes)
+        groups = () if self.requests_to else left.find_connected_components(self.nodes)
+        largest = next((group for group in groups if left.is_majority(group, self.servers)), frozenset())
+        if not has_hit_leader(fault, frozenset(left.list_voters(self.nodes)) - largest):
             return frozenset()
         # Only the first datacenter is asked for its leader. Of two servers, either may be the one cut off.
-        return frozenset() if largest.issuperset(self.servers) else largest
+        return frozenset() if largest.issuperset(left.list_voters(self.servers)) else largest
 
     def _build_inadequate_test_verdict(
         self, summary: str, details: dict[str, Any], *evidence: Evidence
@@ -380,7 +391,7 @@ class FaultEffectiveness:
         groups = [*self._group_nodes_by_fault_effect(fault, first or ClusterFaultState(0, 0))]
         proxied = next((name for name, _ in groups if name == "spared"), groups[0][0])
         for name, nodes in groups:
-            hosts = [*nodes, *self._list_proxies(meanwhile)] if name == proxied else nodes
+            hosts = [*nodes, *self._list_proxies(history, meanwhile)] if name == proxied else nodes
             count = meanwhile.on_nodes(hosts).measure(fault.begin_ns, fault.end_ns)
             side = {"side": name, "nodes": list(nodes), "begun": count.attempts, "ok": count.successes}
             if are_connection_probes:
@@ -459,9 +470,18 @@ class FaultEffectiveness:
             found.append((" ".join(whole), nodes))
         return sorted(found)
 
-    def _list_proxies(self, clients: Attempts) -> list[str]:
+    def _with_members_at(self, history: History, fault: Fault) -> FaultEffectiveness:
+        """Return the checker whose nodes are those that may have been members when the fault began."""
+        state = find_members_at(history, self.nodes, fault.begin_ns)
+        if state.members is None:
+            return self
+        voters = state.list_voters(self.nodes)
+        return replace(self, nodes=voters, servers=voters)
+
+    def _list_proxies(self, history: History, clients: Attempts) -> list[str]:
         """Return the hosts that got requests for the nodes. No fault separates them from any node."""
-        return [host for host in clients.nodes if host and host not in self.nodes] if self.nodes else []
+        nodes = list_all_members(history, self.nodes)
+        return [host for host in clients.nodes if host and host not in nodes] if self.nodes else []
 
     def _is_majority(self, nodes: frozenset[str]) -> bool:
         return not self.requests_to and 2 * sum(node in nodes for node in self.servers) > len(self.servers)

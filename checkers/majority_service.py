@@ -24,6 +24,7 @@ from dataclasses import dataclass
 from splitbrain.checkers._common.absences import Absence, list_absences, merge_equal_periods
 from splitbrain.checkers._common.outages import OutageFinder
 from splitbrain.checkers.service_account import Service, get_service_account
+from splitbrain.harness.faults.members import list_all_members
 from splitbrain.harness.history import History
 from splitbrain.harness.support.terminal import pluralize
 from splitbrain.harness.verdict import Evidence, Verdict
@@ -81,7 +82,7 @@ def find_idle_majority(
         if absence.state.vague:  # a node that has left may have changed what a majority is
             continue
         period = absence.period
-        together = " ".join(node for node in nodes if node in absence.rest)
+        together = " ".join(node for node in absence.state.list_voters(nodes) if node in absence.rest)
         when = f"From {period.begin_ns / 1e9:.1f} s on {together} were together for {period.seconds:.1f} s"
         if service.attempts and not service.successes:
             what = (
@@ -120,9 +121,10 @@ def _iter_majorities(
     history: History, nodes: Sequence[str], servers: Sequence[str], seconds: float
 ) -> Iterator[tuple[Absence, Service]]:
     account = get_service_account(history)
-    proxies = [host for host in history.nodes if host and host not in nodes]
+    members = list_all_members(history, nodes)
+    proxies = [host for host in history.nodes if host and host not in members]
     for period in merge_equal_periods(account.periods):
         for absence in list_absences(period, nodes) if period.seconds >= seconds else ():
-            if 2 * len(absence.rest.intersection(servers)) > len(servers):
+            if absence.state.is_majority(absence.rest, servers):
                 attempts = account.select(period).on_nodes([*absence.rest, *proxies])
                 yield absence, attempts.measure(period.begin_ns, period.end_ns)

@@ -318,7 +318,8 @@ def _iter_intervals(history: History) -> Iterator[tuple[int, int, ClusterFaultSt
     current, *later = (replace(one, vague=one.vague - constant) for one in list_cluster_fault_states(history))
     for state in later:
         first, last = changes_ns.searchsorted([current.end_ns, state.begin_ns + 1])
-        if current.is_fault_free and state.is_fault_free and first == last:
+        has_same_members = current.members in (None, state.members)
+        if current.is_fault_free and state.is_fault_free and has_same_members and first == last:
             current = replace(current, end_ns=state.end_ns)
             continue
         yield current.begin_ns, current.end_ns, current

@@ -126,11 +126,14 @@ def _load_plan_if_valid(nemesis: str) -> FaultPlan:
         return FaultPlan()
 
 
-def build_test(record: TestRecord) -> Test:
+def build_test(record: TestRecord, *, has_spares: bool = False) -> Test:
     """Build the runnable `Test` that a record describes. Raises `registry.UnknownName` or
-    `nemesis.NemesisError`."""
+    `nemesis.NemesisError`.
+
+    With `has_spares`, it gets spare nodes even if its plan neither adds nor removes a member.
+    """
     from splitbrain import nemesis
-    from splitbrain.harness import registry
+    from splitbrain.harness import registry, spares
     from splitbrain.harness.test import Test
     from splitbrain.nemesis import schedule
 
@@ -138,6 +141,8 @@ def build_test(record: TestRecord) -> Test:
     capabilities = registry.create_world(record.world).capabilities
     system = registry.create_system(record.system)
     chosen = find_workload(record.workload)
+    if has_spares or spares.is_resizing(record.plan):
+        options = spares.add_spares(record.world, system, options, chosen)
     options = _add_availability_promise(system, add_survived_faults(system, options), chosen.name)
     if record.adopted and record.upgrade_to:
         raise NemesisError(
@@ -150,9 +155,8 @@ def build_test(record: TestRecord) -> Test:
         chosen.long_fault_seconds(system, options),
         roles=options.roles,
     )
-    timing = replace(
-        timing, interval=record.interval or 0.0, duration=record.fault_duration or 0.0, nodes=options.nodes
-    )
+    timing = replace(timing, interval=record.interval or 0.0, duration=record.fault_duration or 0.0)
+    timing = replace(timing, nodes=options.nodes + options.spares)
     plan = record.plan
     if plan.images and record.speed != 1:
         raise NemesisError(
@@ -235,7 +239,7 @@ def add_survived_faults(system: System, options: Options) -> Options:
     if not (hasattr(system, "list_survived_faults") and isinstance(system, SurvivesSomeFaults)):
         return options
     survives = {}
-    for node in options.nodes:
+    for node in options.nodes + options.spares:
         if (kinds := system.list_survived_faults(options, node)) is not None:
             survives[node] = (kinds,) if isinstance(kinds, str) else tuple(sorted(kinds))
             if error := find_unknown_kind_error(survives[node]):

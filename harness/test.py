@@ -9,7 +9,7 @@ import asyncio
 import inspect
 from abc import abstractmethod
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from random import Random
 from typing import (
@@ -31,6 +31,7 @@ from splitbrain.harness.history import History, Op
 from splitbrain.harness.records.checker import Checker as Checker
 from splitbrain.harness.records.declarations import Declarations
 from splitbrain.harness.records.run import VerdictSettingsRecord
+from splitbrain.harness.roster import Roster
 from splitbrain.harness.systems import Options, Promise, System
 from splitbrain.harness.systems.declared import read_declarations
 from splitbrain.harness.systems.lookups import LeaderLookup, LeaderLookupRecorder
@@ -292,14 +293,18 @@ class Environment:
     """The `time.monotonic` from which each node has had load. One that is restarting has no entry."""
     syncing: set[str] = field(default_factory=set)
     """The nodes that were seen to sync their disks under load."""
+    roster: Roster = field(default_factory=Roster)
+    """Which nodes are members. `options` has those that were present when the operation began."""
 
     async def start(self, node: str) -> None:
-        """Restart the node on its existing data, unless it runs or an active fault keeps it down.
+        """Restart the node on its existing data, unless it runs, is absent, or a fault keeps it down.
 
         If several faults end at the same time, the node is only started once. Raises SetupError.
         """
         async with self._starting.setdefault(node, asyncio.Lock()):
             if self.cluster.is_process_running(node) or self.active.keeps_down(node):
+                return
+            if not self.roster.is_present(node):
                 return
             self.serving_since.pop(node, None)
             if isinstance(self.cluster, ClusterOfExistingNodes):
@@ -319,8 +324,12 @@ class Environment:
         return next((one.get_grace_seconds(node) for one in owners), 10.0)
 
     def options_for(self, node: str) -> Options:
-        """Return the options to start the node with. They differ from the run's after an upgrade."""
-        return self.changed.get(node, self.options)
+        """Return the options to start the node with. An upgrade or other members change them."""
+        return self.roster.select_present(self.changed.get(node, self.options))
+
+    def follow_members(self) -> Environment:
+        """Return the environment whose options have the nodes that are present now."""
+        return replace(self, options=self.roster.select_present(self.options))
 
 
 @runtime_checkable
@@ -557,8 +566,12 @@ class Test:
 
     @property
     def nodes(self) -> tuple[str, ...]:
-        """The names of all nodes."""
+        """The names of all nodes, without the spare ones."""
         return self.options.nodes
+
+    def with_options(self, options: Options) -> Test:
+        """Return the test with other options, such as those of the present members."""
+        return self if options is self.options else replace(self, options=options)
 
     @property
     def declared(self) -> Declarations:

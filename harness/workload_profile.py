@@ -57,6 +57,8 @@ class WorkloadProfile:
     """Whether all its data is in the first datacenter. A fault in another one then tests no failover."""
     stores_data: bool = True
     """Whether its promise needs the nodes to keep data. A power cut then misses if they have no files."""
+    follows_members: bool = True
+    """Whether its clients may move from node to node, as `membership:add` and `membership:remove` need."""
 
     def __post_init__(self) -> None:
         for name, names in (("functions", self.functions), ("requests", self.requests)):

@@ -45,6 +45,8 @@ Completions can have further fields:
     lacked       the nodes that hit a limit of memory or descriptors
     unwritten    the nodes of a disk fault that have never written to their disks
     restarted    the nodes that were started since the last completion
+    members      the certain members, in a run that adds or removes some (`harness.roster`)
+    undecided    the node whose addition or removal the system has not confirmed
     unverified   why the run could not verify the fault (`harness.run.injection`)
 
 An invocation may have a completion's value in place of a target. That is how a scenario repeats a fault

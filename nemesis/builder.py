@@ -169,6 +169,7 @@ def _build_track(source: FaultSource, aimed: AimedFault) -> Track:
         find_watch=aimed.find_watch,
         is_exact=planned.is_exact(fault),
         keeps_lengths=has_given_length or not source.is_option,
+        holds_back_others=get_fault_kind(kind).holds_back_others(fault.variants),
         name=fault.name,
         trigger=fault.trigger,
         draw_round=draw_round,

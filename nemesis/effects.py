@@ -170,6 +170,7 @@ async def restart_nodes(environment: Environment, nodes: Sequence[str] | None = 
     cluster, active = environment.cluster, environment.active
     if nodes is None:
         nodes = [node for node in cluster.nodes if not cluster.is_process_running(node)]
+    nodes = [*filter(environment.roster.is_present, nodes)]
     active.get_shared(_OverdueStarts).update(environment.taken.intersection(nodes))
     free = [node for node in nodes if node not in environment.taken and not active.keeps_down(node)]
     await asyncio.gather(*(_restart_node(environment, node) for node in free))

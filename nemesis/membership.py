@@ -1,4 +1,4 @@
-"""`membership`: replaces, restarts and renames nodes while the system serves.
+"""`membership`: adds, removes, replaces, restarts and renames nodes while the system serves.
 
     replace     a node loses its disk, and joins as a new member
     restart     nodes are stopped gracefully and restarted, one after the other
@@ -14,6 +14,8 @@ These are made only if they are named, or by `swarm`:
     restart-minority   such a minority is stopped gracefully at once, and stays away for some seconds
     leave              the leader is stopped gracefully, and is given leadership back while it leaves
 
+`add` and `remove` are made only if they are named. They are in `nemesis.resizing`.
+
 While the last replaced server is not yet a full member, a replacement becomes a restart, because no system
 has to survive a second loss of disks by then. The adapter implements the changes
 (`harness.systems.Reconfigurable`, and `Renamable` from `rename` on).
@@ -24,19 +26,20 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack, contextmanager
+from dataclasses import replace
 from random import Random
 from typing import Any
 
-from splitbrain.harness.faults.kinds.operators import ONLY_RESTARTED
+from splitbrain.harness.faults.kinds.operators import ONLY_RESTARTED, RESIZES
 from splitbrain.harness.faults.kinds.record import SUBSTITUTE
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.systems import Reconfigurable
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.test import Environment, Package
 from splitbrain.harness.worlds import InjectionError
-from splitbrain.nemesis import effects, targets
+from splitbrain.nemesis import effects, resizing, targets
 from splitbrain.nemesis.factory import build_package_of_kind
-from splitbrain.nemesis.schedule import FaultTiming, UnknownTarget, schedule_faults
+from splitbrain.nemesis.schedule import FaultTiming, UnknownTarget, schedule_faults, select_targets
 
 CHANGES = ("replace", "restart", "hand-over", "rename", "move", "clone")
 ONLY_BY_NAME = {"replace-minority": "minority", "restart-minority": "minority", "leave": "leader"}
@@ -67,7 +70,8 @@ class MembershipNemesis:
 
     fs = frozenset({"start-membership", "stop-membership"})
 
-    def __init__(self, named: Collection[str] = ()) -> None:
+    def __init__(self, named: Collection[str] = (), first_size: int = 0) -> None:
+        self._resizer = resizing.Resizer(first_size, alternates=RESIZES.issubset(named))
         self._named = named
         """The changes that the user has asked for by name. A restart in their place does not count."""
         self._lost: list[str] = []
@@ -90,9 +94,11 @@ class MembershipNemesis:
                 await self._replace_node(environment, node)
             for node in list(self._stopped):  # a change failed half-way
                 await self._start_node(environment, node)
-            return {}
+            return await resizing.finish_changes(environment)
         given, system = operation.value, environment.system
         target, change = (given, given["change"]) if isinstance(given, Mapping) else given
+        if change in RESIZES:
+            return await self._resizer.start(environment, operation, change)
         target_name = targets.get_target_name(target) if isinstance(given, Mapping) else f"{change} {target}"
         loop = asyncio.get_running_loop()
         begun = loop.time()
@@ -226,6 +232,8 @@ class MembershipNemesis:
             return ""
         if len(servers) <= 2 * len(nodes):
             return "too few servers to lose a disk"
+        if environment.roster.list_undecided():
+            return "a node is being added or removed"
         assert isinstance(system, Reconfigurable)
         try:
             whole = await system.are_all_servers_members(environment.cluster, home)
@@ -282,7 +290,15 @@ def build_membership_package(
             specifications.append(["leader", "clone"])
     if nodes < 3:
         specifications = [one for one in specifications if one[1] not in LOSES_A_DISK | OF_TWO]
-    schedule = schedule_faults("membership", specifications, timing, random, ["leader", "replace"])
+    named, always = timing.targets, ["leader", "replace"]
+    if resizes := resizing.list_specifications(named, timing.nodes):
+        # A target that is named beside these changes is theirs, and selects no other change.
+        others = [word for word in named if word not in RESIZES and not any(word in one for one in resizes)]
+        specifications = [*resizes, *(select_targets(specifications, others) if others else ())]
+        timing, always = replace(timing, targets=(), narrows=False), resizes[0]
+    schedule = schedule_faults("membership", specifications, timing, random, always)
+    if RESIZES.issubset(named):
+        schedule = resizing.alternate(schedule)
     several = [one for one in specifications if one[0] == "minority"]
     if several and not timing.alone:
         # Once other faults have begun, the cluster is seldom complete enough to spare a minority. An even
@@ -292,7 +308,7 @@ def build_membership_package(
     return build_package_of_kind(
         name="membership",
         capabilities=frozenset({"membership"}),
-        nemesis=MembershipNemesis(timing.targets),
+        nemesis=MembershipNemesis(named, nodes),
         generator=schedule,
         colour="#17becf",
     )

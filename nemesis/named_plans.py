@@ -8,6 +8,7 @@
                           clear stuck state
     straggler             one node is cut off while one leader after another is killed, on the largest cluster
     operations            maintenance and membership changes in quick succession, under load
+    resize                the smallest cluster grows by two nodes and shrinks again, often amid other faults
     flapping              three kinds that restart no node, and come and go faster than the system reacts
     flapping-maintenance  such brief faults during maintenance, except for `pause`
     crash-at-action       a kill or power cut just after a node has begun maintenance or a membership change
@@ -64,6 +65,8 @@ EQUAL_NODES, VIRTUAL_TIME, FREE_TIMING, ONE_VERSION = (
 )
 """Needs that are no capabilities of a world: a majority of the nodes can serve alone, the run is simulated,
 the user has fixed no interval or duration, and the user asks for no upgrade."""
+SPARE_NODES = "spare nodes"
+"""The need that a hunt meets if its cluster can grow and shrink."""
 
 Load = Literal["any", "busy", "backlog"]
 """A busy system always has requests in flight. A backlog of writes takes the highest load."""
@@ -101,7 +104,7 @@ class NamedPlan:
     suits: Literal["one node", "fast failovers", "slow failovers", "simulator"] | None = None
     """Where the plan is drawn more often."""
     needs: frozenset[str] = frozenset()
-    """What the plan needs beyond its kinds, in the words of `FaultKind.needs` and the four above."""
+    """What the plan needs beyond its kinds, in the words of `FaultKind.needs` and the five above."""
     seeks_events: bool = False
     """Whether it is drawn only while a declared event has not happened. Its trials have all settings."""
 
@@ -141,6 +144,9 @@ NAMED_PLANS: Mapping[str, NamedPlan] = {
         aims=_LOST, turns=10, needs_spare_nodes=True, needs=frozenset({EQUAL_NODES})),
     # Many operations require a healthy cluster, so they are mostly refused in the other plans.
     "operations": NamedPlan(4, [Pick("maintenance membership", counts=(1, 2))], BRIEF[:2], loads=["busy"]),
+    "resize": NamedPlan(
+        4, [Pick("membership", "add:remove"), Pick("partition kill", counts=(0, 1, 1, 2))], LONG[:3],
+        QUIET[2:], turns=4, needs=frozenset({SPARE_NODES, EQUAL_NODES})),
     # These faults are briefer than a search for the leader, or than maintenance on a paused node.
     "flapping": NamedPlan(3, [Pick(f"pause {_WITHOUT_RESTART}", "one", [3])], BRIEF[:2], SHORT_QUIET[:3]),
     "flapping-maintenance": NamedPlan(

@@ -103,7 +103,7 @@ class PartitionNemesis:
         leader, note = await targets.choose_leader(environment)
         if len(servers) < 3:  # the others would be no majority
             return grudges.complete_grudge(grudges.split_one(nodes, leader)), note
-        behind = () if first else self._behind
+        behind = () if first else tuple(filter(environment.roster.is_present, self._behind))
         others = [node for node in servers if node != leader and node not in behind]
         # The new majority has the nodes that were cut off, and as many others as it needs.
         going_on = environment.random.sample(
@@ -128,6 +128,10 @@ async def _draw_grudge(
         return frozenset((sender, receiver) for sender, receiver in target["cut"]), note
     if len(nodes) < 2:
         return frozenset(), {"note": targets.NO_LINK}
+    if len(nodes) < _LEAST_NODES.get(target, 2) and environment.options.spares:  # the cluster has shrunk
+        target = "one"
+    if target in environment.options.spares:
+        return frozenset(), {"note": f"{target} is not a member"}
     match target:
         case "leader" | "next-leader":
             node, note = await targets.choose_leader(environment, target)

@@ -92,12 +92,13 @@ def spare_nodes(environment: Environment, kind: str, value: Any = None) -> Envir
 def list_candidates(environment: Environment, nodes: Sequence[str] | None = None) -> Sequence[str]:
     """Return those of `nodes` that the fault may draw. If there is none, return all that it may draw."""
     allowed = [node for node in nodes or () if node not in environment.spared]
-    return allowed or [node for node in environment.cluster.nodes if node not in environment.spared]
+    return [*filter(environment.roster.is_present, allowed)] or list_link_ends(environment)
 
 
 def list_link_ends(environment: Environment, named: Any = None) -> Sequence[str]:
     """Return the nodes between which a fault may draw links: the candidates, and the node `named`."""
-    return [node for node in environment.cluster.nodes if node not in environment.spared or node == named]
+    present = filter(environment.roster.is_present, environment.cluster.nodes)
+    return [node for node in present if node not in environment.spared or node == named]
 
 
 def list_target_servers(environment: Environment) -> Sequence[str]:
@@ -281,7 +282,7 @@ async def choose_nodes(
         raise ValueError(f"no such target: {target!r}; there are {', '.join(PROCESS_TARGETS)}, {DATACENTER}")
     hit = [
         node
-        for node in cluster.nodes
+        for node in filter(environment.roster.is_present, cluster.nodes)
         if node in chosen and (cluster.is_process_running(node) or node in even_if_down)
     ]
     if isinstance(target, Mapping) or target in hit or any(map(cluster.is_process_running, hit)):

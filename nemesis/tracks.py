@@ -59,6 +59,8 @@ class Track(msgspec.Struct, frozen=True):
     """Whether the user has chosen its times, so that a late start must be reported."""
     keeps_lengths: bool = False
     """Whether a late start postpones the rest of the track."""
+    holds_back_others: bool = False
+    """Whether no other fault may start during its operations."""
     name: str = ""
     trigger: Trigger = Trigger()
     draw_round: Callable[[int], Generator] | None = None
@@ -274,11 +276,7 @@ class TriggeredSchedule(msgspec.Struct, frozen=True):
         for other in self.exclusive:
             rival = self.tracks[other]
             if other != number and (
-                rival.kind == kind
-                or (
-                    rival.state in ("starting", "stopping")
-                    and get_fault_kind(rival.kind).needs_steady_cluster
-                )
+                rival.kind == kind or (rival.state in ("starting", "stopping") and rival.holds_back_others)
             ):
                 return True
         return False

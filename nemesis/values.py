@@ -220,6 +220,8 @@ class RequestFaultValue(_NodeOrder):
 
 class _MembershipOrder(_NodeOrder):
     change: Literal[
+        "add",
+        "remove",
         "replace",
         "restart",
         "hand-over",

@@ -20,7 +20,8 @@ WINGS = {
     "running": """
         options runner.py assembly.py trust run registry.py test.py terms.py portable.py spec_paths.py
         checker_assembly.py run_metadata.py run_view.py recheck.py stored_test.py first_format.py
-        workload_profile.py active_faults.py systems generator worlds workers /nemesis /workloads
+        workload_profile.py active_faults.py spares.py roster.py systems generator worlds workers
+        /nemesis /workloads
     """,
     "reading": "reading /checkers",
     "records": """

@@ -66,7 +66,8 @@ class Configuration(Workload):
     rate = float(_OPERATIONS_PER_SECOND)
     features = frozenset({"acl", "overlay", "tls"})
     profile = WorkloadProfile(
-        functions=("reload", "reject", "renew", "limit", "token", "inspect", "monitor", "read")
+        follows_members=False,
+        functions=("reload", "reject", "renew", "limit", "token", "inspect", "monitor", "read"),
     )
 
     def generator(self, test: Test) -> Source:

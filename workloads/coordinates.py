@@ -37,6 +37,7 @@ class CoordinatesWorkload(Workload):
     rate = 10.0
     sweep_rates = (10.0,)
     profile = WorkloadProfile(
+        follows_members=False,
         functions=("coordinates",),
         activity="ask for the estimated latency between datacenters",
         stores_data=False,

@@ -26,6 +26,7 @@ class CrossDatacenterWorkload(Register):
     name = "cross-dc"
     detects = ()
     profile = WorkloadProfile(
+        follows_members=False,
         functions=("read", "write", "cas"),
         activity="write and read keys of their own datacenter and of the others",
     )

@@ -44,6 +44,7 @@ class Events(Workload):
     rate = 50.0
     sweep_rates = (20.0, 50.0)  # the events have their own pace
     profile = WorkloadProfile(
+        follows_members=False,
         functions=("fire", "events"),
         activity="fire events at their own node, and list those that it has received",
         stores_data=False,

@@ -50,6 +50,7 @@ class FailoverWorkload(WorkloadWithLongFaults):
     rate = 20.0
     sweep_rates = (10.0, 20.0)
     profile = WorkloadProfile(
+        follows_members=False,
         functions=("register", "deregister", "discover", "nearest"),
         activity="ask for the nearest instance of a service, while one datacenter's instance is removed",
         stores_data=False,

@@ -38,6 +38,7 @@ class Gossip(WorkloadWithLongFaults):
     sweep_rates = (10.0, 20.0)  # more samples would only cost time
     is_passive = True
     profile = WorkloadProfile(
+        follows_members=False,
         functions=(MEMBERS, WAN_MEMBERS),
         activity="ask each node for its list of members",
         stores_data=False,

@@ -61,6 +61,7 @@ class Leases(WorkloadWithLongFaults):
     detects = ("early expiry",)
     needs_true_clocks = True
     profile = WorkloadProfile(
+        follows_members=False,
         functions=("grant", "renew", "revoke", "read"),
         activity="grant leases with keys, keep them alive for a while, and read which keys exist",
     )

@@ -50,7 +50,8 @@ class Security(Workload):
     continues_after_crash = False  # only the recorded run's adapter knows how far the keys were rotated
     features = frozenset({"encrypt", "tls"})
     profile = WorkloadProfile(
-        functions=("install", "rotate", "remove", "list", "ping", "connect", "stray", "read")
+        follows_members=False,
+        functions=("install", "rotate", "remove", "list", "ping", "connect", "stray", "read"),
     )
 
     def generator(self, test: Test) -> Source:

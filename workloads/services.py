@@ -60,6 +60,7 @@ class Services(WorkloadWithLongFaults):
     time_limit = 60.0
     rate = 30.0
     profile = WorkloadProfile(
+        follows_members=False,
         functions=("register", "deregister", "discover"),
         activity="register and deregister service instances, and ask which of them are healthy",
         stores_data=False,

@@ -51,7 +51,9 @@ class Snapshot(Workload):
     name = "snapshot"
     sweep_weight = 2
     rate = 30.0
-    profile = WorkloadProfile(functions=("read", "write", "save", "restore", "damage", "watch"))
+    profile = WorkloadProfile(
+        follows_members=False, functions=("read", "write", "save", "restore", "damage", "watch")
+    )
 
     def generator(self, test: Test) -> Source:
         return SnapshotGenerator()

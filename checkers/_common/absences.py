@@ -8,8 +8,10 @@ Rules
    a cut. Nor has any host during a fault on the client, whose library may need any node for any request.
 3. A node that is back from an earlier fault is *unsettled* until a client has seen it serve, or its time to
    recover is over. Unless the system can do without that node too, the promised time counts from then on.
-4. Nothing is promised after a change of the members, or a fault that no system has to survive: the history
+4. Nothing is promised after a replacement of a member, or a fault that no system has to survive: the history
    does not say how many votes are left.
+5. After an addition or a removal, the promise is about the new members. A node that may or may not be one
+   counts as a member that is away.
 """
 
 from __future__ import annotations
@@ -49,7 +51,9 @@ class Absence:
     def describe(self) -> str:
         """Return a clause such as "n1 was dead and n2, n3 were cut off"."""
         dead, paused = self.state.dead, self.state.paused
-        groups = {"dead": dead, "frozen": paused, "cut off": self.away - dead - paused}
+        groups = {"dead": dead & self.away, "frozen": paused & self.away}
+        groups["joining or leaving"] = frozenset(self.state.undecided) - dead - paused
+        groups["cut off"] = self.away.difference(*groups.values())
         return " and ".join(
             f"{', '.join(sorted(nodes))} {'was' if len(nodes) == 1 else 'were'} {how}"
             for how, nodes in groups.items()
@@ -73,10 +77,12 @@ def list_absences(period: Period, nodes: Sequence[str]) -> list[Absence]:
     # The others need not see a gracefully stopped node fail, but it is certainly dead.
     graceful = {fault.kind for fault in period.faults if fault.kind_definition.is_graceful}
     state = replace(state, vague=state.vague - graceful)
+    voters = frozenset(state.list_voters(nodes))
     return [
-        Absence(period, frozenset(nodes) - group, group)
+        Absence(period, voters - rest, rest)
         for group in state.find_connected_components(nodes)
-        if len(group) < len(nodes) and not any(map(group.issuperset, state.cut))
+        if len(group) < len(voters) and not any(map(group.issuperset, state.cut))
+        if (rest := group.difference(state.undecided))
     ]
 
 
@@ -101,8 +107,17 @@ def _is_continuation(before: Period, change: Period, after: Period) -> bool:
     return is_same and all(fault.record.cut is None and fault.nodes <= held for fault in passing)
 
 
+def _select_voters(options: Options, state: ClusterFaultState | None) -> Options:
+    """Return the options whose nodes are those that may be members in this state."""
+    if state is None or state.members is None:
+        return options
+    voters = tuple(state.list_voters(options.nodes))
+    return replace(options, nodes=voters, servers=len(voters))
+
+
 def list_hosts(absence: Absence, options: Options) -> list[str]:
     """Return the hosts that get requests, and must serve them during the absence."""
+    options = _select_voters(options, absence.state)
     return [
         host
         for host in options.client_nodes
@@ -114,7 +129,8 @@ def ends_promise(fault: Fault, promise: AvailabilityPromise) -> bool:
     """Return whether rule 4 applies. Where the promise names voters, maintenance may demote one."""
     kind = fault.kind_definition
     may_demote = kind.has_adapter_variants and bool(promise.voters)
-    return kind.safety_only or kind.replaces_nodes or may_demote
+    is_replacement = kind.replaces_nodes and fault.record.members is None
+    return kind.safety_only or is_replacement or may_demote
 
 
 class PromisedAbsences:
@@ -149,6 +165,7 @@ class PromisedAbsences:
             if period.kind == "change":
                 hit = hit.union(*(fault.nodes for fault in period.faults if fault.end_ns <= period.end_ns))
                 continue
+            self._follow_members(period.state)
             self._returned_ns |= dict.fromkeys(hit, period.begin_ns)
             self._rejoining_seconds |= dict.fromkeys(hit, self._promise.rejoin_seconds)
             if period.kind != "fault":
@@ -162,8 +179,15 @@ class PromisedAbsences:
                 yield covered[0]
             hit = min((one.away for one in covered or sides), key=len, default=frozenset(self._options.nodes))
 
+    def _follow_members(self, state: ClusterFaultState | None) -> None:
+        """Apply rule 5."""
+        if state is not None and state.members is not None:
+            self._options = _select_voters(self._options, state)
+            self._promise = replace(self._promise, voters=self._promise.voters and self._options.nodes)
+
     def _add_terms(self, absence: Absence) -> Absence:
         voteless = {node for node, seconds in self._rejoining_seconds.items() if seconds > 0}
+        voteless &= {*self._options.nodes}
         entries = self._list_entries(absence.away | voteless, has_leader=absence.has_leader)
         if not (entries and list_hosts(absence, self._options)):
             return absence
@@ -183,6 +207,7 @@ class PromisedAbsences:
             node
             for node, returned_ns in self._returned_ns.items()
             if node not in away
+            and node in self._options.nodes
             and at_ns < returned_ns + self._recovery_ns
             and not self._was_seen_serving(node, returned_ns, at_ns)
         )

@@ -6,12 +6,15 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 from splitbrain.checkers.evidence.requirement import Finding, ObservedRun, Requirement
+from splitbrain.harness.faults.members import find_former_members
 from splitbrain.harness.history import History, Op
 
 
 def find_last_reads(history: History, f: str = "read", key: str | None = None) -> dict[str, Op]:
-    """Return each node's last successful operation with this function and key."""
-    return {str(op.node): op for op in history.ops if op.type == "ok" and op.f == f and op.key == key}
+    """Return each member's last successful operation with this function and key."""
+    former = find_former_members(history)
+    reads = (op for op in history.ops if op.type == "ok" and op.f == f and op.key == key)
+    return {str(op.node): op for op in reads if op.node not in former}
 
 
 @dataclass(frozen=True)

@@ -58,8 +58,8 @@ def _find_majority_side(
     Return None if there is no such group, or if no running server is cut off from it.
     """
     groups = list(condition.find_connected_components(nodes))
-    larger = [group for group in groups if 2 * len(group.intersection(servers)) > len(servers)]
-    apart = any(group.intersection(servers) for group in groups if group not in larger)
+    larger = [group for group in groups if condition.is_majority(group, servers)]
+    apart = any(group.intersection(condition.list_voters(servers)) for group in groups if group not in larger)
     return larger[0] if larger and apart else None
 
 

@@ -15,13 +15,15 @@ Rules
    lasts no longer than its effect: any operation that starts a node ends that node's kill.
 6. The client is no node. A fault on its links changes nothing that is known of the nodes, but they are not
    known to get its requests (`ClusterFaultState.client_faults`).
+7. The members are those of the last completion that names them, and at first the run's nodes. An `undecided`
+   node may or may not be one.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Any
@@ -29,6 +31,7 @@ from typing import Any
 from splitbrain.harness.faults.kinds import (
     KILL,
     KINDS,
+    MEMBERSHIP,
     FaultId,
     FaultKind,
     FaultRecord,
@@ -92,6 +95,20 @@ class ClusterFaultState:
     """The active kinds of fault whose victims and times the history does not record."""
     client_faults: frozenset[str] = frozenset()
     """The active kinds of fault that hit the client's links."""
+    members: tuple[str, ...] | None = None
+    """The certain members, or None if they are still the run's first nodes."""
+    undecided: tuple[str, ...] = ()
+    """The nodes that may or may not be members."""
+
+    def list_voters(self, first_nodes: Iterable[str]) -> list[str]:
+        """Return the nodes that may be members, given those with which the run began."""
+        return [*first_nodes] if self.members is None else [*self.members, *self.undecided]
+
+    def is_majority(self, group: Set[str], first_nodes: Iterable[str]) -> bool:
+        """Return whether the group is a majority, whatever has become of the undecided nodes."""
+        voters = self.list_voters(first_nodes)
+        certain = [node for node in voters if node in group and node not in self.undecided]
+        return 2 * len(certain) > len(voters)
 
     @property
     def is_fault_free(self) -> bool:
@@ -105,9 +122,9 @@ class ClusterFaultState:
         """Yield each group of running nodes that are connected, directly or through other nodes.
 
         Two nodes are connected if their link works in at least one direction. Yield nothing while a fault
-        with unknown effects is active.
+        with unknown effects is active. After a change of the members, these take the place of `nodes`.
         """
-        left = [] if self.vague else self.list_running_nodes(nodes)
+        left = [] if self.vague else self.list_running_nodes(self.list_voters(nodes))
         while left:
             group = {left[0]}
             grown = True
@@ -211,6 +228,8 @@ class _StateTrace:
         self.is_complete = False
         """Whether the last of `states` is known to last until the history ends."""
         self._unkeyed = current = ClusterFaultState(0, 0)
+        self._members: tuple[str, ...] | None = None
+        self._undecided: tuple[str, ...] = ()
         self._keyed: dict[FaultId, ClusterFaultState] = {}
         self._holders: Counter[ClusterFaultState] = Counter()
         """How many of those faults have each effect. Many faults have only a few different ones."""
@@ -241,6 +260,8 @@ class _StateTrace:
         after = compute_state_after(before, operation)
         if after is None:
             return False
+        if record.members is not None and fault.kind == MEMBERSHIP.name:
+            self._members, self._undecided = record.members, record.undecided
         is_whole_kind = operation.is_stop and fault.key is None
         for one in [*filter(fault.heals, self._keyed)] if is_whole_kind else self._keyed.keys() & {fault}:
             self._holders -= Counter([self._keyed.pop(one)])
@@ -269,8 +290,9 @@ class _StateTrace:
         for one in self._holders:
             cut, dead, paused, vague = cut | one.cut, dead | one.dead, paused | one.paused, vague | one.vague
         client_faults = self._unkeyed.client_faults.union(*(one.client_faults for one in self._holders))
+        paused = paused - dead if self._keyed else paused
         return ClusterFaultState(
-            begin_ns, begin_ns, cut, dead, paused - dead if self._keyed else paused, vague, client_faults
+            begin_ns, begin_ns, cut, dead, paused, vague, client_faults, self._members, self._undecided
         )
 
 
@@ -495,6 +517,8 @@ def find_last_heal_time_ns(history: History) -> int | None:
     for condition in reversed(known):
         if not condition.is_fault_free or condition.begin_ns < hidden_ns:
             break
+        if condition.members != known[-1].members and condition.members is not None:
+            break  # a later stop has finished a change of the members
         heal = condition.begin_ns
     return heal
 

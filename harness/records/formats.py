@@ -62,14 +62,14 @@ SAMPLES = 2
 """samples.json. Format 1 has 0 in place of a figure that was not measured."""
 SIGHTINGS = 1
 """sightings.json."""
-SCENARIO = 10
+SCENARIO = 11
 """Version 2 added `healed`, `rejoined` and `lookups`, and version 3 `script`. Version 4 added `client`,
 `assertions`, `names` and `placement`, version 5 `startup`, and version 6 `script.background`. Version 7
 added `egress` in `placement`, the `key` of faults and steps, `wait` and `overlaps`. It also covers what 0.3.0
 wrote as version 6: `request` and `terminate` faults, and `names` without `placement`. Version 8 added
 `optional`, `key`, `origin`, `own_kinds`, and a key in `script.symptom`. Version 9 added the fault
 `readdress`, the action `error` of `request`, and `kept_disks` in power cuts. Version 10 added the fault
-`silent-kill` in its place."""
+`silent-kill` in its place. Version 11 added the changes `add` and `remove` of `membership`."""
 KEPT_FAILURE = 2
 """failure.toml. Format 1 has no `consequences`, `lost_before`, `lost_after` or `lost_while_down`."""
 

@@ -93,6 +93,9 @@ class Options:
     """Whether the harness collects the assertions that the nodes make (`--assertions`)."""
     roles: Roles = field(default_factory=Roles)
     """The services that a system file describes."""
+    spares: tuple[str, ...] = ()
+    """The world's further nodes, in a run that adds or removes members. In such a run, `nodes` and `servers`
+    follow the members, and so differ from call to call."""
 
     def __post_init__(self) -> None:
         fifth: object = self.bug
@@ -123,6 +126,8 @@ class Options:
     def restrict_to_datacenter_of(self, node: str) -> Options:
         """Return a copy of these options that has only the nodes of the datacenter to which `node`
         belongs."""
+        if self.datacenters == 1:  # a spare node is there too
+            return self
         return next(one for one in self.split_by_datacenter() if node in one.nodes)
 
     def split_by_datacenter(self) -> Sequence[Options]:

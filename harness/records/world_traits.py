@@ -22,6 +22,8 @@ class WorldTraits:
     """Whether the assertions that the system writes for `--assertions` reach the harness."""
     keeps_data_on_terminate: bool = True
     """Whether a node has all its files after the fault `terminate`. A new pod has empty volumes."""
+    has_spare_nodes: bool = False
+    """Whether a run gets as many nodes as it asks for, so that it can keep some for `membership:add`."""
     only_system: str | None = None
     """The one built-in system that runs in this world, and in no other."""
     description: str = field(default="", compare=False)
@@ -29,7 +31,7 @@ class WorldTraits:
 
 
 BUILT_IN_TRAITS: Mapping[str, WorldTraits] = {
-    "netns": WorldTraits(is_local=True, description="as real processes on one machine"),
+    "netns": WorldTraits(is_local=True, has_spare_nodes=True, description="as real processes on one machine"),
     "docker": WorldTraits(description="in Docker containers"),
     "kubernetes": WorldTraits(
         uses_other_machines=True,
@@ -38,7 +40,9 @@ BUILT_IN_TRAITS: Mapping[str, WorldTraits] = {
         description="in Kubernetes pods",
     ),
     "ssh": WorldTraits(uses_other_machines=True, description="on machines reached over SSH"),
-    "sim": WorldTraits(is_simulated=True, has_processes=False, description="in the simulator"),
+    "sim": WorldTraits(
+        is_simulated=True, has_processes=False, has_spare_nodes=True, description="in the simulator"
+    ),
     "memory": WorldTraits(has_processes=False, only_system="memory"),
 }
 

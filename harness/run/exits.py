@@ -92,6 +92,7 @@ class CrashTracker:
         self._stops = FailedStops(self._patterns)
         self._exit_times: dict[str, float] = {}
         self._crashes: list[_Crash] = []
+        self._permitted: list[Exit] = []
         self._offsets: dict[str, int] = {}
         """Where the output of each node's current process begins in its log."""
 
@@ -135,6 +136,12 @@ class CrashTracker:
                 self._stops.record_stop(cluster, exit_, log, begin)
             self._offsets[node] = log.seek(0, 2)
         self._exit_times[node] = seconds or 0.0
+
+    def record_permitted_exit(self, cluster: Cluster, exit_: Exit) -> None:
+        """Record an exit that is no crash, such as that of a removed node."""
+        self._permitted.append(exit_)
+        with open_log(cluster, exit_.node) as log:
+            self._offsets[exit_.node] = log.seek(0, 2)
 
     def get_last_exit_time(self, node: str) -> float:
         """Return when the node's last process ended, for whatever reason."""
@@ -283,7 +290,8 @@ class CrashTracker:
 
     def report_crashes(self, cluster: Cluster, problems: Problems) -> None:
         """Add a problem for each lost node, each kind of crash, and each other kind of error in the logs."""
-        for exit_ in (Counter(cluster.exits) - Counter(one.exit for one in self._crashes)).elements():
+        recorded = Counter([*self._permitted, *(one.exit for one in self._crashes)])
+        for exit_ in (Counter(cluster.exits) - recorded).elements():
             if exit_.lost:
                 message = f"{exit_.node} was {exit_.status}"
                 problems.add("injection", message, code="node-lost", node=exit_.node, status=exit_.status)

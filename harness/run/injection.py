@@ -66,7 +66,7 @@ class FaultInjector:
         self._package = package
         self._environment = environment
         self._leaders = LeaderPoller(
-            environment.system, environment.cluster, environment.options, now, on_bug
+            environment.system, environment.cluster, environment.options, now, on_bug, environment.roster
         )
         self._audit = FaultVerifier(environment.cluster, environment.active)
         cluster = environment.cluster
@@ -130,7 +130,7 @@ class FaultInjector:
         return seen
 
     async def _perform(self, operation: Operation, step: _Step, timeout: float) -> Any:
-        environment = replace(self._environment, plans=step.plans)
+        environment = replace(self._environment.follow_members(), plans=step.plans)
         if is_fault_start(operation.f) and get_fault_kind(parse_fault_name(operation.f)).is_graceful:
             grace = max(map(environment.get_grace_seconds, environment.cluster.nodes))
             timeout += convert_real_to_loop_seconds(grace)

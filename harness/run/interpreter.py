@@ -245,6 +245,13 @@ class Interpreter:
         for thread in self._threads.add_clients(nodes):
             self._start_worker(thread)
 
+    def move_threads(self, get_node: Callable[[int], str]) -> None:
+        """Give each client thread a node anew. One that moves continues as a new process once it is free."""
+        for number, thread in enumerate(self._threads.clients):
+            node = get_node(number)
+            thread.next_node = None if node == thread.node else node
+            self._threads.move_if_due(thread)
+
     def retire_processes(self, used: Iterable[int | str]) -> None:
         """Give the clients process numbers above those in `used`. Call it before the first operation."""
         self._threads.renumber_above(used)
@@ -408,22 +415,23 @@ class Interpreter:
         """End the `sleep` or `log` operation of a thread, and mark the thread as free."""
         self._sleeps.pop(thread).cancel()
         self._threads.free |= thread.bit
+        self._threads.move_if_due(thread)
         self._on_thread_freed()
 
-    def _record_completion(self, thread: ThreadState, operation: Operation, outcome: _Outcome) -> Op:
+    def _record_completion(
+        self, thread: ThreadState, operation: Operation, outcome: _Outcome, node: str | None = None
+    ) -> Op:
         process, threads = operation.process, self._threads
         assert process is not None
         kind, value, error, code, status = outcome
         f, key, own_key = operation.f, operation.key, get_own_key(operation) if process == NEMESIS else None
         try:
-            event = self._recorder.record(
-                kind, process, f, key, value, error, thread.node, code, status, own_key
-            )
+            event = self._recorder.record(kind, process, f, key, value, error, node, code, status, own_key)
         except UnrecordableValue as bug:
             self._on_bug(str(bug))
             kind, value, error = "info", operation.value, f"cannot be recorded: {bug}"
             event = self._recorder.record(
-                kind, process, f, key, value, error, thread.node, ErrorCode.CLIENT_BUG, None, own_key
+                kind, process, f, key, value, error, node, ErrorCode.CLIENT_BUG, None, own_key
             )
         if thread is threads.nemesis:
             self._acted[True] = event.time
@@ -433,6 +441,7 @@ class Interpreter:
             threads.free |= thread.bit
             if kind == "info":
                 threads.start_new_process(thread)
+            threads.move_if_due(thread)
         try:
             if self._is_reactive:
                 self._generator = self._generator.update(threads.build_context(event.time), event)
@@ -489,6 +498,10 @@ class Interpreter:
             while True:
                 operation = await thread.inbox
                 thread.inbox = self._loop.create_future()
+                if thread.node is not None and thread.node != node:
+                    if client is not None:
+                        self._discard_client(node, client)
+                    client, node = None, thread.node
                 overdue_alarm.set(PATIENCE + self._waits(operation))
                 why, usable, attempt = None, True, None
                 if client is None:
@@ -509,7 +522,7 @@ class Interpreter:
                 if client is not None and (not usable or overdue):
                     self._discard_client(node, client)
                     client = None
-                completion = self._record_completion(thread, operation, ended)
+                completion = self._record_completion(thread, operation, ended, node)
                 if attempt is not None:
                     attempt.complete(completion)
                 if overdue:
@@ -540,6 +553,7 @@ class Interpreter:
         self._overdue.add(operation.process)
         self._threads.start_new_process(thread)
         self._threads.free |= thread.bit
+        self._threads.move_if_due(thread)
         self._start_worker(thread)
         self._on_thread_freed()
 

@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable
 
 from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.faults.kinds import FaultId
+from splitbrain.harness.roster import Roster
 from splitbrain.harness.systems import Options, System, try_fetch_leader
 from splitbrain.harness.worlds import Cluster
 
@@ -27,8 +28,12 @@ class LeaderPoller:
         options: Options,
         now: Callable[[], int],
         on_bug: Callable[[str], None],
+        roster: Roster | None = None,
     ) -> None:
-        self._ask: Callable[[], Awaitable[str | None]] = lambda: try_fetch_leader(system, cluster, options)
+        select_present = (roster or Roster()).select_present
+        self._ask: Callable[[], Awaitable[str | None]] = lambda: try_fetch_leader(
+            system, cluster, select_present(options)
+        )
         self._poll_seconds = getattr(system, "leader_poll_seconds", POLL)
         self._now = now
         self._on_bug = on_bug

@@ -111,6 +111,10 @@ class LiveService:
         """Stop waiting for what a host now refuses, as a former primary refuses writes."""
         self._working -= {subject for subject, tally in self._tallies.items() if not tally.answered_ns}
 
+    def forget_hosts(self, hosts: Collection[str]) -> None:
+        """Stop waiting for hosts that get no requests any more."""
+        self._working = {(host, kind) for host, kind in self._working if host not in hosts}
+
     def is_serving_as_before(self) -> bool:
         """Return whether each host has answered, and no host fails an operation that it once served."""
         tried = {subject: tally for subject, tally in self._tallies.items() if subject in self._working}

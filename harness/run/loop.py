@@ -250,7 +250,7 @@ class _TestRunner:
         self.exits = CrashTracker(test.system.log_patterns, self.collector.secrets)
         self.exits.start_lines = test.resumption.start_lines if test.resumption else {}
         self.exits.expected_symptom = test.expected_symptom
-        self.exits.services = map_services(test.nodes, test.options.roles)
+        self.exits.services = map_services(test.nodes + test.options.spares, test.options.roles)
         self.exits.third_party = self.problems.third_party
         self.phase = ""
         self._setup_status: str | None = None
@@ -304,7 +304,8 @@ class _TestRunner:
         try:
             configure_world(self.world, self.test)
             nodes_directory = self._files.create_nodes_directory(self.test)
-            cluster = await self.world.open(self.test.nodes, nodes_directory, self.test.seed)
+            nodes = self.test.nodes + self.test.options.spares
+            cluster = await self.world.open(nodes, nodes_directory, self.test.seed)
             cluster.on_exit(lambda exit_: self._record_node_exit(cluster, exit_, recorder))
             cluster.on_violation(self._on_violation)
             try:
@@ -539,6 +540,9 @@ class _TestRunner:
             self.phases.driver.interpreter.abort_with_error(error)
 
     def _record_node_exit(self, cluster: Cluster, exit_: Exit, recorder: Recorder) -> None:
+        if not (exit_.expected or exit_.lost) and self.phases and self.phases.may_exit(exit_.node):
+            self.exits.record_permitted_exit(cluster, exit_)
+            return
         if not exit_.expected:  # the crash gets its name now
             self.collector.update(cluster)
         self.exits.record_exit(cluster, exit_, 0.0 if self.phase == "setup" else recorder.now() / 1e9)

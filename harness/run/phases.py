@@ -9,11 +9,12 @@ from typing import Any, Protocol, runtime_checkable
 
 from splitbrain.harness import generator as gen
 from splitbrain.harness.faults.operations import COLLECT_ASSERTIONS, is_fault_operation, is_fault_start
-from splitbrain.harness.faults.timeline import list_cluster_fault_states
+from splitbrain.harness.faults.timeline import list_cluster_fault_states, list_injected_faults
 from splitbrain.harness.generator import Generator, Operation
 from splitbrain.harness.generator.core import get_own_key
 from splitbrain.harness.history import COMPARE, NEMESIS, Op
 from splitbrain.harness.reading.judge.windows import Terms, list_windows
+from splitbrain.harness.roster import Roster
 from splitbrain.harness.run import aftermath, assertions, final_phase, lateness, replicas, rotations
 from splitbrain.harness.run.client_restarts import ClientRestarts
 from splitbrain.harness.run.continuation import Continuation, ContinuationPhase
@@ -39,7 +40,7 @@ from splitbrain.harness.systems.declared import find_longest_recovery
 from splitbrain.harness.systems.lookups import LeaderLookupRecorder
 from splitbrain.harness.systems.support import client_program
 from splitbrain.harness.systems.support.local_reads import find_replicas
-from splitbrain.harness.test import Environment, InteractiveNemesis, Script, Test
+from splitbrain.harness.test import Client, Environment, InteractiveNemesis, Script, Test
 from splitbrain.harness.workload_profile import get_profile
 from splitbrain.harness.worlds import (
     Cluster,
@@ -91,7 +92,9 @@ class PhaseRunner:
         crowding: CpuLoadMonitor | None = None,
     ) -> None:
         self.crowding = crowding
-        self.test = test
+        self._first_test = test
+        self.roster = Roster(test.options)
+        self.roster.on_change = self._follow_members
         self.cluster = cluster
         self.problems = problems
         self.after_recovery: Callable[[Generator], Awaitable[None]] | None = None
@@ -118,7 +121,7 @@ class PhaseRunner:
             waits=test.workload.get_blocking_seconds,
             recorder=recorder,
             node=test.get_node_of_thread,
-            open_client=lambda node: test.workload.open(test, cluster, node),
+            open_client=self._open_client,
             nemesis=self._perform_nemesis_operation,
             on_bug=problems.add_harness_bug,
             on_injection_failure=self._stop_on_failed_injection,
@@ -134,7 +137,8 @@ class PhaseRunner:
             test.system,
             test.options,
             test.make_random_generator("nemesis"),
-            lookups=LeaderLookupRecorder(recorder.now),
+            lookups=LeaderLookupRecorder(recorder.now, self.roster),
+            roster=self.roster,
             data_promise=test.promise if get_profile(test.workload).stores_data else None,
         )
         self.injector = FaultInjector(test.nemesis, environment, recorder.now, problems.add_harness_bug)
@@ -166,6 +170,35 @@ class PhaseRunner:
         self._interactive = nemesis if isinstance(nemesis, InteractiveNemesis) else None
         if self._interactive is not None:
             self._interactive.attach(environment, self.stop, self.driver.now)
+
+    @property
+    def test(self) -> Test:
+        """The run's test. Its nodes are the present members."""
+        return self._first_test.with_options(self.roster.select_members(self._first_test.options))
+
+    def _follow_members(self) -> None:
+        hosts = self.roster.select_hosts(self._first_test.options)
+        self.driver.interpreter.move_threads(self._first_test.with_options(hosts).get_node_of_thread)
+        self._service.forget_hosts(hosts.spares)
+
+    def may_exit(self, node: str) -> bool:
+        """Return whether a change of the members permits an exit of the node now."""
+        standing, test = self.roster.get_standing(node), self.test
+        if standing != "joining":
+            return standing != "member"
+        if not getattr(test.system, "needs_peers_to_join", False):
+            return False
+        # Its peers may be away until they have recovered from another fault.
+        since_ns = self.driver.now() - gen.nanoseconds(test.system.get_max_recovery_seconds(test.options))
+        faults = list_injected_faults(self.injector.build_history())
+        was_disturbed = any(
+            one.end_ns > since_ns and not one.kind_definition.operator_action for one in faults
+        )
+        return was_disturbed or bool(self.environment.active.effects)
+
+    def _open_client(self, node: str) -> Awaitable[Client]:
+        test = self._first_test.with_options(self.roster.select_present(self._first_test.options, node))
+        return test.workload.open(test, self.cluster, node)
 
     async def run(self, on_start: Callable[[], None] = lambda: None) -> None:
         """Run all phases, and close the clients. Raises StoppedAtViolation and UnwritableHistory.
@@ -250,11 +283,12 @@ class PhaseRunner:
 
     def _note_restarted_nodes_as_serving(self, success: Op) -> None:
         """A node without clients of its own gets its load through the others."""
-        test, serving_since = self.test, self.environment.serving_since
+        serving_since = self.environment.serving_since
         for node in self._loaded_nodes:
-            if node not in serving_since and (
-                node == success.node or node not in map(test.get_node_of_thread, range(test.concurrency))
-            ):
+            if node in serving_since:
+                continue
+            test = self.test
+            if node == success.node or node not in map(test.get_node_of_thread, range(test.concurrency)):
                 serving_since[node] = time.monotonic()
 
     def stop(self) -> None:
@@ -332,6 +366,9 @@ class PhaseRunner:
 
     async def _report_what_was_left(self) -> None:
         self._restarts.report()
+        for node in () if self.problems.must_stop() else self.roster.list_undecided():
+            message = f"The system never confirmed the addition or removal of {node}, even after the heal."
+            self.problems.add("doubt", message, code="undecided-member", node=node)
         if self.test.nemesis.rotations and not self.problems.is_fatal():
             rotations.report_unfinished_rotations(self.test, self.injector.build_history(), self.problems)
 
@@ -460,6 +497,9 @@ class PhaseRunner:
         """Check that the cluster recovers while some nodes are kept down, at least until `rejoined_ns`."""
         if self._clients is None or self.problems.is_fatal():
             return
+        has_shrunk = len(self.test.nodes) < min(3, len(self._first_test.nodes))
+        if has_shrunk or self.roster.list_undecided():  # no minority is known that the rest can do without
+            return
         self.driver.begin_phase("core")
         self.reducing = True
         try:
@@ -476,7 +516,9 @@ class PhaseRunner:
     async def _run_recovery_phase(
         self, test: Test, clients: Generator, *, is_relapse: bool = False, may_settle: bool = True
     ) -> Generator | None:
-        aftermath.report_nodes_left_stopped(self.cluster, self.problems, self.left_out)
+        aftermath.report_nodes_left_stopped(
+            self.cluster, self.problems, self.left_out.union(self.roster.list_non_members())
+        )
         if self.problems.is_fatal():
             return None
         if self.driver.has_failed:

@@ -16,6 +16,7 @@ from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.faults.kinds import STARTUP_KINDS
 from splitbrain.harness.faults.operations import SCRIPT
 from splitbrain.harness.generator import Operation
+from splitbrain.harness.roster import Roster
 from splitbrain.harness.run.assertions import enable_assertions
 from splitbrain.harness.systems import MayRejectReadinessProbes, Options, System, await_nodes
 from splitbrain.harness.systems.clients import Indeterminate, Refused
@@ -77,14 +78,16 @@ async def await_serving_nodes(test: Test, cluster: Cluster, timeout: float) -> N
     """Wait until each node that gets requests has served the workload's probe. Raises SetupError."""
     probe = partial(_probe_node_readiness, test, cluster, began=asyncio.get_running_loop().time())
     poll = 0.05 if test.resumption is None else 0.25  # many crash images wait for an election at once
-    await await_nodes(cluster, timeout, probe, poll=poll, nodes=test.options.roles.requests_to)
+    await await_nodes(cluster, timeout, probe, poll=poll, nodes=test.options.client_nodes)
 
 
 async def _inject_startup_faults(test: Test, faults: Package, cluster: Cluster) -> None:
     """Perform and then heal the faults that hit while the cluster forms. Raises InjectionError."""
     assert isinstance(faults.generator, list)
     heals = [Operation(kind.stop_operation_name) for kind in STARTUP_KINDS if kind.name in faults.kinds]
-    environment = Environment(cluster, test.system, test.options, test.make_random_generator("startup"))
+    environment = Environment(
+        cluster, test.system, test.options, test.make_random_generator("startup"), roster=Roster(test.options)
+    )
     now_ns = 0
     for operation in (*faults.generator, *heals):
         if operation.time is not None and operation.time > now_ns:
@@ -116,7 +119,7 @@ async def _await_client_ports(
 
 async def _install_and_start_cluster(system: System, cluster: Cluster, options: Options) -> None:
     for step in ("install", "start"):
-        await asyncio.gather(*(_call_adapter(system, step, cluster, options, node) for node in cluster.nodes))
+        await asyncio.gather(*(_call_adapter(system, step, cluster, options, node) for node in options.nodes))
     await _call_adapter(system, "join_nodes_into_cluster", cluster, options)
 
 

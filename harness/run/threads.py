@@ -27,6 +27,8 @@ class ThreadState:
         default_factory=lambda: asyncio.get_running_loop().create_future()
     )
     """The next operation, for which the thread's worker waits."""
+    next_node: str | None = None
+    """The node to which the client moves as soon as it is free."""
 
 
 class ThreadTable:
@@ -65,6 +67,12 @@ class ThreadTable:
     def start_new_process(self, thread: ThreadState) -> None:
         """Continue a client's thread as process + concurrency. The nemesis keeps its process."""
         self._set_processes(self.build_context(0).with_new_process(thread.name).processes)
+
+    def move_if_due(self, thread: ThreadState) -> None:
+        """Continue a free thread on its next node, if it has one. A process never changes its node."""
+        if thread.next_node is not None and self.free & thread.bit:
+            thread.node, thread.next_node = thread.next_node, None
+            self.start_new_process(thread)
 
     def build_context(self, time: int) -> Context:
         """Return the current state as a generator sees it at `time`."""

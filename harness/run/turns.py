@@ -82,7 +82,7 @@ class TurnTaker:
         *,
         shares_processors: bool,
     ) -> None:
-        self._test, self._driver, self._cycle = test, driver, cycle
+        self._driver, self._cycle = driver, cycle
         self._injector, self._service, self._shares_processors = injector, service, shares_processors
         # A restart waits for a thorough recovery from the other faults, which the run's end has anyway.
         self._series = sorted(
@@ -96,6 +96,10 @@ class TurnTaker:
         """How long a brief fault lasts, or 0 if no leader has been replaced yet."""
         self._lacks_takeover: set[str] = set()
         """The faults that have waited in vain. Their later turns do not wait again."""
+
+    @property
+    def _test(self) -> Test:
+        return self._cycle.test
 
     async def take_further_turns(self) -> None:
         """Take turns while they fit into the time limit. The kinds alternate. Raises `Ended`."""

@@ -72,7 +72,8 @@ def _format_operation(scenario: Scenario, one: Invocation) -> str:
         what = ", ".join(f"{f} {key}" if f == "r" else f"{f} {key} {value}" for f, key, value in one.value)
     elif one.value is not None:
         what += f" := {one.value}" if one.f == "write" else f" {one.value}"
-    where = "" if scenario.names else f" of {node}"  # only the system file knows which services get requests
+    # Only the system file knows which services get requests, and only a run where a client has moved.
+    where = "" if scenario.names or scenario.is_resizing else f" of {node}"
     return f"client {one.thread}{where}: {what}"
 
 

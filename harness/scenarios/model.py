@@ -23,7 +23,15 @@ from splitbrain.harness.assembly import (
     new_test_record,
     probe_world_capabilities,
 )
-from splitbrain.harness.faults.kinds import KILL, KINDS, RequestRecord, decode_record
+from splitbrain.harness.faults.kinds import (
+    KILL,
+    KINDS,
+    MEMBERSHIP,
+    ActionRecord,
+    RequestRecord,
+    decode_record,
+)
+from splitbrain.harness.faults.kinds.operators import ADD, RESIZES
 from splitbrain.harness.faults.operations import is_fault_start, parse_fault_name
 from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.faults.replayed import name_fault, require_fault
@@ -180,7 +188,9 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
         return ",".join(map(self._format_kind, sorted(kinds))) or "none"
 
     def _format_kind(self, kind: str) -> str:
-        """Name the client if a fault of this kind hits it, so that the world gives it links of its own."""
+        """Return the kind with the words that make the world set up spare nodes, or links for the client."""
+        if kind == MEMBERSHIP.name and self.is_resizing:
+            return f"{kind}:{ADD}"
         steps = (*self.faults, *(self.script.all_steps if self.script else ()))
         for record in (decode_record(kind, one.value) for one in steps if one.f == f"start-{kind}"):
             if record.client_links:
@@ -188,6 +198,13 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
             if isinstance(record, RequestRecord) and RequestPlace.parse(record.place or "").caller == CLIENT:
                 return f'{kind}[at="request:* from {CLIENT}"]'
         return kind
+
+    @property
+    def is_resizing(self) -> bool:
+        """Whether a fault adds or removes a member. Clients then move, and the run has spare nodes."""
+        steps: Sequence[Fault | ScriptStep] = self.script.all_steps if self.script else self.faults
+        starts = (step.value for step in steps if step.f == MEMBERSHIP.start_operation_name)
+        return any(ActionRecord.decode(value).change in RESIZES for value in starts)
 
     def require_known_faults(self, test: Test) -> None:
         """Raise NemesisError for a fault that none of `own_kinds` performs. Only their code can tell."""

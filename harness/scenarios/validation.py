@@ -27,6 +27,7 @@ from splitbrain.harness.scenarios.model import (
     Fault,
     Scenario,
 )
+from splitbrain.harness.spares import name_spares
 from splitbrain.harness.store.paths import is_file_name
 from splitbrain.harness.systems import Maintainable
 from splitbrain.harness.worlds.catalogue import get_world_traits
@@ -92,6 +93,8 @@ def _iter_value_errors(scenario: Scenario) -> Iterator[str]:
     if scenario.placement.keys() - {"share"} and scenario.script is None:
         yield "placement: only a scenario with `script` can have more in it than `share`"
     nodes = scenario.node_names
+    if scenario.is_resizing:
+        nodes = [*nodes, *name_spares(scenario.nodes)]
     functions = list_functions(scenario.workload)
     for number, invocation in enumerate(scenario.operations):
         if functions is not None and invocation.f not in functions:

@@ -38,7 +38,7 @@ from splitbrain.harness.systems import Reconfigurable, System, has_settled
 from splitbrain.harness.systems.described.system import DescribedSystem
 from splitbrain.harness.systems.support.http import HttpClient, HttpResponse
 from splitbrain.harness.systems.unsettled import Unsettled, find_unsettled_node
-from splitbrain.harness.test import Checker, Environment
+from splitbrain.harness.test import Checker, Environment, Test
 from splitbrain.harness.verdict import Verdict
 from splitbrain.harness.worlds import Cluster, CommandResult, SetupError
 from splitbrain.workloads._idle import Idle
@@ -75,15 +75,22 @@ class ScriptedCluster:
     simulator, time advances only inside these methods, and a call from a second thread raises RuntimeError.
     """
 
-    nodes: tuple[str, ...]
-    """The names of the nodes."""
-
     def __init__(self, session: Session) -> None:
-        self.nodes = session.test.nodes
         self._session = session
         self._addresses = Addresses(session)
         self._faults = InjectedFaults(session)
         self._callers = threading.local()
+
+    @property
+    def nodes(self) -> tuple[str, ...]:
+        """The names of the nodes. After `membership:add` or `membership:remove`, those of the members."""
+        return self._get_present_test().nodes
+
+    def _get_present_test(self) -> Test:
+        test, environment = self._session.test, self._session.faults.environment
+        if not environment.done():
+            return test
+        return test.with_options(environment.result().roster.select_members(test.options))
 
     def __repr__(self) -> str:
         return "cluster"
@@ -145,7 +152,7 @@ class ScriptedCluster:
     def _await_members(self) -> None:
         """Let the last changes end, as an operator would. The nemesis replaces no node before that."""
         __tracebackhide__ = True
-        system, options = self._session.test.system, self._session.test.options
+        system, options = self._session.test.system, self._get_present_test().options
         if self._faults.active or not isinstance(system, Reconfigurable):
             return
 
@@ -325,7 +332,7 @@ class ScriptedCluster:
     def wait_for_recovery(self) -> None:
         """Wait until the system has settled and every running node serves, within its recovery bound."""
         __tracebackhide__ = True
-        test = self._session.test
+        test = self._get_present_test()
         bound = test.system.get_max_recovery_seconds(test.options)
 
         async def probe_node(cluster: Cluster, node: str) -> str:
@@ -593,7 +600,7 @@ class ScriptedCluster:
         if not nodes:
             raise ValueError(f"name at least one of {', '.join(self.nodes)}")
         for node in nodes:
-            if node not in self.nodes:
+            if node not in self._session.test.nodes + self._session.test.options.spares:
                 hint = "; to pass several, put * before the list" * isinstance(node, list | tuple | set)
                 raise ValueError(f"there is no node {node!r}, only {', '.join(self.nodes)}{hint}")
 

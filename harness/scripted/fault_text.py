@@ -15,7 +15,7 @@ from pathlib import Path
 
 from msgspec import structs
 
-from splitbrain.harness import assembly
+from splitbrain.harness import assembly, spares
 from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.faults.plan import FaultOption, FaultPlan, InvalidFault, NemesisError, PlannedFault
 from splitbrain.harness.faults.plan_text import format_fault, parse_plan
@@ -36,6 +36,7 @@ _CLIENT_IN_TEXT = re.compile(
 )
 CLIENT_FAULT = "partition:client"
 """A fault whose set-up serves all faults on the client's links."""
+_RESIZE_IN_TEXT = re.compile(r"""["',]\s*membership[:\[][^"'\n]*\b(add|remove)\b""")
 _MESSAGE_ORDER = "message order"
 
 
@@ -80,6 +81,13 @@ def build_nemesis(
 ) -> Package:
     """Return the package of one fault. `capabilities` are the cluster's. Raises NemesisError."""
     system, options, plan = test.system, test.options, FaultPlan((fault,))
+    if spares.is_resizing(plan) and not options.spares:
+        spares.add_spares(record.world, system, options, test.workload)  # raises if the run can have none
+        raise NemesisError(
+            "spare nodes are set up before the nodes start, so add faults=['membership:add'] to the marker "
+            "or to start_cluster()"
+        )
+    nodes = test.nodes + options.spares
     seconds = system.get_fault_duration_seconds(options)
     try:
         package = build_package(
@@ -87,7 +95,7 @@ def build_nemesis(
             capabilities=capabilities | assembly.list_run_capabilities(record, system, options),
             nodes=len(test.nodes),
             timing=FaultTiming(
-                max(_SCHEDULE_SECONDS, 2 * seconds), seconds, nodes=test.nodes, roles=options.roles
+                max(_SCHEDULE_SECONDS, 2 * seconds), seconds, nodes=nodes, roles=options.roles
             ),
             seed=test.seed,
             forbidden=forbidden,
@@ -101,11 +109,20 @@ def build_nemesis(
 def find_named_kinds(files: Iterable[Path]) -> list[str]:
     """Return the kinds of fault that begin a string in the files, if these call `fault` at all.
 
-    `CLIENT_FAULT` follows them if a fault seems to name the client.
+    `CLIENT_FAULT` follows them if a fault seems to name the client, and `membership:add` if one seems to add
+    or remove a member.
     """
     source = "".join(line for file in files for line in linecache.getlines(str(file)))
     kinds = sorted({*_KIND_IN_TEXT.findall(source)}) if ".fault(" in source else []
+    if kinds and _RESIZE_IN_TEXT.search(source):
+        kinds.append("membership:add")
     return [*kinds, CLIENT_FAULT] if _CLIENT_IN_TEXT.search(source) else kinds
+
+
+def needs_spares(texts: Sequence[str], test: Test, world: str) -> bool:
+    """Return whether one of the faults adds or removes a member, and the test's cluster can do that."""
+    is_wanted = any(spares.is_resizing(parse_plan(text)) for text in texts)
+    return is_wanted and not spares.explain_fixed_size(world, test.system, test.options, test.workload)
 
 
 def list_declared_faults(value: object) -> list[str]:

@@ -91,7 +91,9 @@ class BlockingClient:
 
         async def perform(environment: Environment) -> Any:
             if connection.client is None:
-                connection.client = await session.test.open_system_client(environment.cluster, self._node)
+                options = environment.roster.select_present(session.test.options, self._node)
+                test = session.test.with_options(options)
+                connection.client = await test.open_system_client(environment.cluster, self._node)
             if not hasattr(connection.client, name):
                 methods = inspect.getmembers(connection.client, inspect.iscoroutinefunction)
                 known = ", ".join(one for one, _ in methods if not one.startswith("_"))

@@ -32,7 +32,12 @@ from splitbrain.harness.reading import index
 from splitbrain.harness.runner import Run, run_and_check
 from splitbrain.harness.scripted.checking import CheckFailed, RequestChecks
 from splitbrain.harness.scripted.examination import ScriptSupervisor, await_inspection, will_open_debugger
-from splitbrain.harness.scripted.fault_text import find_named_kinds, list_declared_faults, prepare_faults
+from splitbrain.harness.scripted.fault_text import (
+    find_named_kinds,
+    list_declared_faults,
+    needs_spares,
+    prepare_faults,
+)
 from splitbrain.harness.scripted.nemesis import PendingOperation, ScriptedFaults
 from splitbrain.harness.scripted.turns import SANDBOX_LOCK, Turns
 from splitbrain.harness.store import KEPT, Results, TestRecord, read_test_record, write_test_record
@@ -97,6 +102,8 @@ class Session:
         test = assembly.build_test(record)
         try:
             texts = find_named_kinds(files) if declared is None else list_declared_faults(declared)
+            if needs_spares(texts, test, record.world):
+                test = assembly.build_test(record, has_spares=True)
             record, prepared = prepare_faults(texts, test, record, world, is_declared=declared is not None)
         except (NemesisError, SetupError) as error:
             raise WrongOption(f"faults: {error}") from None
@@ -231,7 +238,7 @@ class Session:
         self.catch_up()
 
         async def run_work() -> _Result:
-            return await work(self.faults.environment.result())
+            return await work(self.faults.environment.result().follow_members())
 
         if self._turns is not None:
             if threading.current_thread() is not self._turns.thread:
@@ -331,7 +338,8 @@ class Session:
         if not self.failed_calls:
             return
         deadline = self.read_clock() + self.test.system.get_max_recovery_seconds(self.test.options)
-        for node in itertools.cycle(self.test.options.client_nodes):  # a replica may refuse all writes
+        members = self.faults.environment.result().roster.select_members(self.test.options)
+        for node in itertools.cycle(members.client_nodes):  # a replica may refuse all writes
             unserved = [(op.f, op.key) for op in self.checks.list_unserved_calls()]
             repeats = [self.failed_calls[one] for one in unserved if one in self.failed_calls]
             if not repeats or self.read_clock() > deadline:

@@ -16,6 +16,7 @@ from splitbrain.harness.systems.abilities import (
     Reconfigurable,
     Renamable,
     Replicated,
+    Resizable,
     StaysAvailable,
     SurvivesSomeFaults,
 )
@@ -45,6 +46,7 @@ __all__ = [
     "Refused",
     "Renamable",
     "Replicated",
+    "Resizable",
     "StaysAvailable",
     "SurvivesSomeFaults",
     "System",

@@ -88,6 +88,37 @@ class Renamable(Reconfigurable, Protocol):
 
 
 @runtime_checkable
+class Resizable(Reconfigurable, Protocol):
+    """A `Reconfigurable` system whose cluster can grow and shrink.
+
+    It enables the `add` and `remove` changes of the `membership` nemesis. The spare nodes are among
+    `cluster.nodes`, so pass `nodes=options.nodes` to `await_nodes`.
+
+    In each method, `options.nodes` has the members and `node`. A method is one attempt, and should take at
+    most 10 seconds. It raises `Refused`, `Indeterminate` or OSError unless its step is certainly done, and is
+    then called again. Other faults may be active.
+
+    If a new member exits when it cannot reach its peers, set the attribute `needs_peers_to_join = True`. Such
+    an exit during or soon after another fault is then no crash.
+    """
+
+    async def announce_node(self, cluster: Cluster, options: Options, node: str) -> None:
+        """Wipe a stopped node, and do all that must precede its start as a new member.
+
+        `install` is not called for it.
+        """
+        ...
+
+    async def admit_node(self, cluster: Cluster, options: Options, node: str) -> None:
+        """Make the announced node a full member. The harness has started it, but a fault may have hit it."""
+        ...
+
+    async def remove_node(self, cluster: Cluster, options: Options, node: str) -> None:
+        """Remove a member, which may be running, and may be the leader. It may exit from now on."""
+        ...
+
+
+@runtime_checkable
 class Maintainable(Protocol):
     """An optional interface of a `System` on which operators perform maintenance while it serves.
 

@@ -14,6 +14,7 @@ from typing import Annotated
 
 import msgspec
 
+from splitbrain.harness.roster import Roster
 from splitbrain.harness.systems import Options, System, try_fetch_leader
 from splitbrain.harness.worlds import Cluster
 from splitbrain.harness.worlds.instants import VirtualTimeLoop, await_idle
@@ -40,15 +41,16 @@ class LeaderLookupRecorder:
     The argument `now` is a function that returns the run's time in nanoseconds.
     """
 
-    def __init__(self, now: Callable[[], int] = lambda: 0) -> None:
+    def __init__(self, now: Callable[[], int] = lambda: 0, roster: Roster | None = None) -> None:
         self._now = now
+        self._roster = roster or Roster()
         self._made: list[LeaderLookup] = []
         self._open: list[LeaderLookup] = []
         self._latest_ns = -1
 
     async def find_leader(self, system: System, cluster: Cluster, datacenter: Options) -> str | None:
         if not isinstance(asyncio.get_running_loop(), VirtualTimeLoop):
-            return await try_fetch_leader(system, cluster, datacenter)
+            return await self._ask(system, cluster, datacenter)
         while True:
             await asyncio.sleep(_OWN_INSTANT_SECONDS)
             await await_idle()
@@ -57,13 +59,16 @@ class LeaderLookupRecorder:
         self._latest_ns, timeout = began, None
         self._open.append(lookup := LeaderLookup(began / 1e9, datacenter.nodes[0]))
         try:
-            return await try_fetch_leader(system, cluster, datacenter)
+            return await self._ask(system, cluster, datacenter)
         except asyncio.CancelledError:
             timeout = (self._now() - began) / 1e9
             raise
         finally:
             self._open.remove(lookup)
             self._made.append(LeaderLookup(lookup.at, lookup.node, timeout))
+
+    async def _ask(self, system: System, cluster: Cluster, datacenter: Options) -> str | None:
+        return await try_fetch_leader(system, cluster, self._roster.select_present(datacenter))
 
     def drain_recorded_lookups(self, *, with_open: bool = False) -> list[list[object]]:
         """Remove and return the leader queries that have ended since the last call.
@@ -82,7 +87,7 @@ class LeaderLookupRecorder:
         async def send(lookup: LeaderLookup) -> None:
             with suppress(TimeoutError):
                 async with asyncio.timeout(lookup.timeout):
-                    await try_fetch_leader(system, cluster, options.restrict_to_datacenter_of(lookup.node))
+                    await self._ask(system, cluster, options.restrict_to_datacenter_of(lookup.node))
 
         async with asyncio.TaskGroup() as queries:  # those of different faults overlap
             for lookup in recorded:

@@ -147,7 +147,7 @@ class System(Protocol):
             return "" if result else f"{self.name} has not settled"
 
         unanswered = "the system's `has_finished_recovering` did not return"
-        await await_nodes(cluster, timeout, explain_not_ready, unanswered=unanswered)
+        await await_nodes(cluster, timeout, explain_not_ready, unanswered=unanswered, nodes=options.nodes)
 
     async def fetch_running_version(self, cluster: Cluster, options: Options) -> str:
         """Return the version that the running system reports, or "" (the default) if it reports none.

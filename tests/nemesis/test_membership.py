@@ -10,6 +10,7 @@ import pytest
 
 from splitbrain.harness.active_faults import ActiveFaults
 from splitbrain.harness.generator import Operation
+from splitbrain.harness.roster import Roster
 from splitbrain.harness.systems import Options
 from splitbrain.harness.worlds import InjectionError
 from splitbrain.nemesis.membership import MembershipNemesis
@@ -65,6 +66,7 @@ def test_a_replacement_that_failed_is_finished_when_everything_is_healed() -> No
             taken=set(),
             spared=frozenset(),
             active=ActiveFaults(),
+            roster=Roster(),
         )
         order = {"nodes": ["n3"], "target": "one", "change": "replace"}
         with pytest.raises(InjectionError, match="n3 cannot be replaced: no answer in time"):
@@ -107,6 +109,7 @@ def test_a_server_is_replaced_once_the_last_one_is_a_member() -> None:
             taken=set(),
             spared=frozenset(),
             active=ActiveFaults(),
+            roster=Roster(),
         )
         order = {"nodes": ["n3"], "target": "one", "change": "replace"}
         done = await MembershipNemesis().invoke(environment, Operation("start-membership", order))

@@ -45,10 +45,11 @@ class AgentWorkload(WorkloadWithLongFaults):
     needs_all_nodes = True
     sweep_weight = 7
     profile = WorkloadProfile(
+        follows_members=False,
         functions=(
             *("register", "deregister", "add-check", "remove-check", "update", "maintain", "tamper"),
             *("read-agent", "read-catalog", "view", "example"),
-        )
+        ),
     )
 
     def generator(self, test: Test) -> Source:

@@ -47,7 +47,7 @@ class TokensWorkload(WorkloadWithLongFaults):
     time_limit = 30.0
     needs_all_nodes = True
     sweep_weight = 4
-    profile = WorkloadProfile(functions=("create", "revoke", "use", "ping"))
+    profile = WorkloadProfile(follows_members=False, functions=("create", "revoke", "use", "ping"))
 
     def generator(self, test: Test) -> Source:
         settled_seconds = test.time_limit + _get_settle_seconds(test)

@@ -26,7 +26,7 @@ from typing import Any, Literal
 
 from msgspec.structs import replace
 
-from splitbrain.harness import assembly
+from splitbrain.harness import assembly, spares
 from splitbrain.harness.campaigns.hunt import speed
 from splitbrain.harness.campaigns.hunt.experience import TrialStatistics, list_fault_labels
 from splitbrain.harness.campaigns.hunt.space import TrialSpace, fill_in_options
@@ -39,6 +39,7 @@ from splitbrain.harness.run.capacity import UTILIZATION, compute_needed_seconds
 from splitbrain.harness.store.night import read_plan
 from splitbrain.harness.store.places import Route
 from splitbrain.harness.test import Test, Workload
+from splitbrain.harness.workload_profile import get_profile
 from splitbrain.nemesis.sampler import TURNS_MIN, DrawnPlan, PlanSampler
 from splitbrain.nemesis.schedule import CONSTANT
 
@@ -158,6 +159,8 @@ class _TrialDraw:
         self._plan, row = self.drawn.plan, self.drawn.row
         if row.needs_spare_nodes:
             self._nodes = space.largest
+        if self.drawn.names and spares.is_resizing(self._plan):
+            self._nodes = space.size_before_growth
         turn = sum(experience.trials_by_plan[name] for name in self.drawn.names[:1])
         self._aim, self._load = row.aims[turn % len(row.aims)], random.choice(row.loads)
         # A trial without faults can find only races. A high load must not last through long faults.
@@ -241,9 +244,11 @@ class _TrialDraw:
     def _draw_workload(self) -> str:
         """Draw a workload. A long one is drawn less often, so that it gets only its share of the time."""
         known = {name: assembly.find_workload(name) for name in self._space.workloads}
-        # The first of these needs outweighs the second, and that outweighs being untried.
+        is_resizing = spares.is_resizing(self._plan)
+        # Each of these needs outweighs the later ones.
         fits = {
             name: (
+                not is_resizing or get_profile(known[name]).follows_members,
                 self._aim in known[name].detects,
                 self._load != "backlog" or known[name].writes_steadily,
                 name not in self._experience.workloads,

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from splitbrain import workloads
-from splitbrain.harness import assembly, registry
+from splitbrain.harness import assembly, registry, spares
 from splitbrain.harness.campaigns.hunt import speed
 from splitbrain.harness.campaigns.hunt.callers import map_callers
 from splitbrain.harness.campaigns.hunt.experience import FUTILE_TRIALS, TrialStatistics
@@ -69,6 +69,7 @@ from splitbrain.nemesis.named_plans import (
     EQUAL_NODES,
     FREE_TIMING,
     ONE_VERSION,
+    SPARE_NODES,
     VIRTUAL_TIME,
     list_impossible_plans,
 )
@@ -150,6 +151,11 @@ class TrialSpace:
     def largest(self) -> int | None:
         """The largest node count."""
         return max(self.nodes, key=lambda count: count or 0)
+
+    @property
+    def size_before_growth(self) -> int | None:
+        """The node count of a trial that adds nodes: the smallest of three or more, or else the largest."""
+        return min((count for count in self.nodes if count and count >= 3), default=self.largest)
 
     def list_untimed_faults(self, kind: str) -> tuple[PlannedFault, ...]:
         """Return the faults of a kind whose time the hunt may choose: the user's, or else a bare one."""
@@ -304,6 +310,9 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
     fragile = {node for node in test.nodes if not survival.is_survived(node, KILL.name)}
     third_party = list_third_party_nodes(system, test.options)
     unaimed = fragile.union(third_party)
+    capabilities = _list_capabilities(largest, world, is_application=is_application)
+    if any(_can_resize(given.world, one, promised) for one in tests.values()):
+        capabilities |= {SPARE_NODES}
     highest_speed = 1
     # Only in `netns` is this machine known to be the one that has to afford the speed.
     if (
@@ -330,9 +339,7 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
         moments=declared.moments,
         events={} if is_set_up else declared.events,
         fault_seconds=system.get_fault_duration_seconds(test.options),
-        capabilities=_list_capabilities(largest, world, is_application=is_application).difference(
-            [KILL.name] * bool(fragile or KILL.name in left_out)
-        ),
+        capabilities=capabilities.difference([KILL.name] * bool(fragile or KILL.name in left_out)),
         has_leader=_has_leader(system),
         can_transfer_leadership=can_transfer_leadership(system),
         left_out=left_out,
@@ -392,6 +399,12 @@ def _select_further_kinds(
             except PlanError as error:
                 reasons[name] = str(error)
     return added, reasons
+
+
+def _can_resize(world: str, test: Test, workload_names: Sequence[str]) -> bool:
+    """Return whether the test's cluster can grow and shrink under one of these workloads."""
+    named = map(assembly.find_workload, workload_names)
+    return not all(spares.explain_fixed_size(world, test.system, test.options, one) for one in named)
 
 
 def _may_have_requests(given: RunOptions, test: Test) -> bool:

@@ -437,6 +437,8 @@ def _drop_fault_targets(state: Shrinker, position: int, name: str) -> None:
 def _drop_nodes(state: Shrinker) -> None:
     """Remove nodes from a scenario with one datacenter, for as long as it still fails and has more than
     three."""
+    if state.best.is_resizing:  # the spare nodes would get other names
+        return
     while state.best.nodes > 3 and state.best.datacenters == 1:  # datacenters must have equal sizes
         if not any(
             state.try_candidate_with_reseeding(smaller)

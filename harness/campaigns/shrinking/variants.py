@@ -72,7 +72,7 @@ def _iter_variants_with_fewer_nodes(best: Scenario) -> Iterator[Scenario]:
     """
     steps, loop_start = get_script(best).all_steps, len(get_script(best).background)
     names = generate_node_names(best.nodes)
-    for count in (3, 1) if best.datacenters == 1 and not best.names else ():
+    for count in (3, 1) if best.datacenters == 1 and not (best.names or best.is_resizing) else ():
         if count >= best.nodes:
             continue
         uses = {

@@ -97,6 +97,8 @@ class FaultKind:
     """It has no effect on a node that writes nothing to its data directory."""
     needs_steady_cluster: bool = False
     """No other fault may start during its operation. An operator's action that replaces nodes implies it."""
+    unsteady_variants: frozenset[str] = frozenset()
+    """The variants for which `needs_steady_cluster` does not hold."""
     is_graceful: bool = False
     """Its nodes get time to finish their work before they are down. A pod is then replaced by a new one."""
     drawn: Literal["always", "for applications", "on request"] = "always"
@@ -155,6 +157,10 @@ class FaultKind:
     def refine(self, record: FaultRecord) -> FaultKind:
         """Return the variant of this kind that a start with this record has injected."""
         return self.choose_variant(record) if self.choose_variant and record.raw is not None else self
+
+    def holds_back_others(self, variants: Sequence[str]) -> bool:
+        """Return whether no other fault may start during the operations of a fault with these variants."""
+        return self.needs_steady_cluster and self.unsteady_variants.isdisjoint(variants)
 
     def only_kills(self, record: FaultRecord) -> bool:
         """Return whether a fault did no more to its nodes' data than SIGKILL does.

@@ -19,11 +19,17 @@ from splitbrain.harness.faults.wording import format_duration
 ONLY_RESTARTED = "it was only restarted"
 """The end of the note of a membership change that became a restart."""
 
+ADD, REMOVE = "add", "remove"
+RESIZES = frozenset({ADD, REMOVE})
+"""The membership changes that change the size of the cluster."""
+
 _REPLACE = (
     "replace {nodes} with an empty disk",
     "{were} killed (SIGKILL), removed from the cluster, and added again with an empty disk",
 )
 _CHANGES = {
+    ADD: ("add {nodes} to the cluster{in_turn}", "{were} added to the cluster{in_turn}"),
+    REMOVE: ("remove {nodes} from the cluster{in_turn}", "{were} removed from the cluster{in_turn}"),
     "replace": _REPLACE,
     "replace-minority": _REPLACE,
     "restart": ("restart {nodes}{in_turn}", "{were} shut down gracefully and restarted{in_turn}"),
@@ -125,6 +131,8 @@ class MembershipRecord(ActionRecord, frozen=True, kw_only=True):
             return None
         if self.done == ():
             return f"an attempt to {self.describe_step()} failed"
+        if self.undecided:
+            return f"an attempt to {self.describe_step()} began"
         return self._fill(_CHANGES[change][1], narration)
 
     def describe_step(self) -> str | None:
@@ -171,6 +179,7 @@ MEMBERSHIP = replace(
     UPGRADE,
     name="membership",
     replaces_nodes=True,
+    unsteady_variants=RESIZES,
     needs=frozenset({"membership"}),
     record_type=MembershipRecord,
 )

@@ -61,6 +61,7 @@ class FaultRecord(msgspec.Struct, frozen=True, kw_only=True):
     OBSERVED: ClassVar[frozenset[str]] = frozenset(
         {"restarted", "acts_like", "ended_nodes", "lookups", "unverified", SPARED_SERVICES, SUBSTITUTE}
         | {PLANNED_FAULT, PLANNED_SECONDS, JITTER, START_DELAY, "exits", "killed_in_grace"}
+        | {"members", "undecided"}
     )
     """The stored fields that no replay repeats."""
     CIRCUMSTANCES: ClassVar[frozenset[str]] = frozenset(
@@ -97,6 +98,10 @@ class FaultRecord(msgspec.Struct, frozen=True, kw_only=True):
     deposed: Deposition | None = None
     restarted: Nodes = ()
     """The nodes that were started since the last completion."""
+    members: Nodes | None = None
+    """The certain members after an operation that may have added or removed one."""
+    undecided: Nodes = ()
+    """The nodes whose addition or removal the system had not confirmed by then."""
     leaders: tuple[Any, ...] = ()
     lookups: tuple[Any, ...] = ()
     """The operation's queries for the leader."""

@@ -21,6 +21,7 @@ import numpy as np
 from splitbrain.checkers.service_account import NEVER_NS, SUCCESS, Attempts, Service
 from splitbrain.checkers.service_record import select_requests
 from splitbrain.harness.faults.kinds import get_fault_kind
+from splitbrain.harness.faults.members import list_member_changes
 from splitbrain.harness.history import History
 from splitbrain.harness.reading.report.fault_spans import FaultSpan
 from splitbrain.harness.reading.report.formatting import describe_side, format_duration, format_seconds
@@ -56,6 +57,7 @@ class FaultService:
             k: np.sort(own.ended_ns[own.result == SUCCESS]) for k, own in self._by_node.items()
         }
         self._starts = [*(span.begin for span in spans if not span.has_missed), math.inf]
+        self._has_resized = bool(run.history and list_member_changes(run.history))
         self._is_routed = run.leadership.has_routing_clients
 
     def list_sides(self, span: FaultSpan, stored: Sequence[Mapping[str, Any]]) -> list[Side]:
@@ -63,10 +65,12 @@ class FaultService:
         groups = [(describe_side(one), one["nodes"], one["side"] in ("majority", "spared")) for one in stored]
         if not groups and (hit := sorted(span.hit_nodes & self._by_node.keys())):
             groups = [(join_nodes(hit), hit, False)]
-        if rest := sorted(self._by_node.keys() - {node for _, nodes, _ in groups for node in nodes}):
-            groups.append((join_nodes(rest), rest, True))
         begin_ns, end_ns = round(span.begin * 1e9), round(span.stopped * 1e9)
         during, sides = self._requests.between(begin_ns, end_ns), []
+        # A node without requests may have been no member at that time.
+        hosts = during.collect_nodes() if self._has_resized else self._by_node.keys()
+        if rest := sorted(hosts - {node for _, nodes, _ in groups for node in nodes}):
+            groups.append((join_nodes(rest), rest, True))
         for name, nodes, is_unharmed in (group for group in groups if group[1] and self._by_node):
             own = during.on_nodes(nodes)
             served, silent = (sorted(some) for some in _divide_nodes(own, begin_ns, end_ns))

@@ -259,9 +259,10 @@ def _is_isolated(states: Sequence[ClusterFaultState], voters: set[str], election
     place = bisect_right(states, at_ns - _LATE_VOTE_NS, key=lambda state: state.begin_ns)
     if not place or states[place - 1].end_ns < at_ns:
         return False
-    cut = states[place - 1].cut
-    reached = [peer for peer in voters if cut.isdisjoint([(election.node, peer), (peer, election.node)])]
-    return 2 * len(reached) <= len(voters)
+    state = states[place - 1]
+    peers = state.list_voters(voters)
+    reached = [peer for peer in peers if state.cut.isdisjoint([(election.node, peer), (peer, election.node)])]
+    return 2 * len(reached) <= len(peers) - len(state.undecided)
 
 
 def _list_sightings(

@@ -19,6 +19,7 @@ from typing import TypeVar
 import msgspec
 
 from splitbrain.checkers.script import reveal_requests
+from splitbrain.harness.faults.members import list_all_members
 from splitbrain.harness.faults.operations import SCRIPT, SCRIPT_CALL
 from splitbrain.harness.history import BrokenHistory, History
 from splitbrain.harness.history.op import InvalidEventLine, decode_lines
@@ -135,7 +136,9 @@ class StoredRun:
 
     @property
     def nodes(self) -> tuple[str, ...]:
-        """The nodes listed in test.json, or else those named in the history or the logs."""
+        """The nodes in test.json and the added ones, or else those named in the history or the logs."""
+        if self.test is not None and self.history is not None:
+            return tuple(list_all_members(self.history, self.test.nodes))
         if self.test is not None:
             return tuple(self.test.nodes)
         names = {op.node for op in self.history.ops if op.node} if self.history is not None else set()

@@ -173,7 +173,7 @@ def _build_report_content(analysis: Analysis) -> tuple[dict[str, Any], dict[str,
     data: dict[str, Any] = {"seconds": seconds}
     shown: dict[str, Any] = {
         "seconds": seconds, "operations": 0, "ended": {}, "outcomes": series.OUTCOMES,
-        "steps": [], "answered_by": {}, "clocks": {}, "pools": [], "chart": None,
+        "steps": [], "member_rows": [], "answered_by": {}, "clocks": {}, "pools": [], "chart": None,
         "overview": overview, "processes": {},
         "has": dict.fromkeys(("faults", "operations", "offences"), False), "events": 0,
     }  # fmt: skip
@@ -229,7 +229,14 @@ def _build_history_content(
     Add the charts and operations to `data`, which the page's JavaScript reads, and return the variables for
     the HTML template. The operations of `proofs` and of the events `affected` are marked as offending.
     """
-    from splitbrain.harness.reading.report import charts, member_views, operation_list, script_steps, series
+    from splitbrain.harness.reading.report import (
+        charts,
+        member_table,
+        member_views,
+        operation_list,
+        script_steps,
+        series,
+    )
     from splitbrain.harness.reading.report.evidence import list_operation_indices
     from splitbrain.harness.reading.report.usage import assign_usage_colours, read_usage
 
@@ -268,6 +275,7 @@ def _build_history_content(
     ok, fail = (int((history.operations.outcome == code).sum()) for code in (OK, FAIL))
     return {
         "steps": script_steps.list_script_steps(run),
+        "member_rows": member_table.list_member_rows(run),
         "operations": len(row),
         "events": len(history),
         "ended": {"ok": ok, "fail": fail, "info": len(row) - ok - fail},

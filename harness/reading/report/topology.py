@@ -18,6 +18,8 @@ class Topology:
     """The nodes of each datacenter. The only datacenter of a run has the name ""."""
     client_agents: frozenset[str] = frozenset()
     """The nodes that are not servers."""
+    spares: Sequence[str] = ()
+    """The nodes that were no members at first."""
 
     @classmethod
     def from_run(cls, run: StoredRun) -> Topology:
@@ -28,6 +30,8 @@ class Topology:
         for node in run.nodes:
             name = options.get_datacenter_of(node) if options.datacenters > 1 else ""
             datacenters.setdefault(name, []).append(node)
+        if spares := run.nodes[len(run.test.nodes) :]:  # all nodes of such a run are servers
+            return cls(datacenters, spares=spares)
         if not run.leadership.has_client_agents:
             return cls(datacenters)
         agents = (node for nodes in datacenters.values() for node in nodes[options.servers :])
@@ -43,6 +47,10 @@ class Topology:
 
     def describe(self) -> str:
         """Return a phrase such as "3 servers (n1 n2 n3) and 2 client agents (n4 n5)"."""
+        if self.spares:
+            first = [node for node in self.datacenters[""] if node not in self.spares]
+            spares = f"{pluralize(len(self.spares), 'spare node')} ({_abbreviate(self.spares)})"
+            return f"{self._describe_nodes(first)} and {spares}"
         if len(self.datacenters) == 1:
             return self._describe_nodes(*self.datacenters.values())
         each = (f"{name} with {self._describe_nodes(nodes)}" for name, nodes in self.datacenters.items())

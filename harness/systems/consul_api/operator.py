@@ -120,6 +120,10 @@ class Operator:
         is_settled = asyncio.get_running_loop().time() > self._removed_at + SETTLE_SECONDS
         return is_settled and not self.rotation.is_switching
 
+    def is_removal_safe(self) -> bool:
+        """Return whether a server may be removed now. The quorum of the rest must not need a wiped one."""
+        return asyncio.get_running_loop().time() >= self._wiped_at + SETTLE_SECONDS
+
     async def perform(self, cluster: Cluster, options: Options, node: str, operation: str) -> None:
         """Perform an operation through `node`. Raises `Refused`, `Indeterminate` or TimeoutError."""
         try:
@@ -173,7 +177,7 @@ class Operator:
         else:
             raise Refused("no member has failed")
         member, now = failed[count % len(failed)], asyncio.get_running_loop().time()
-        if now < self._wiped_at + SETTLE_SECONDS:
+        if not self.is_removal_safe():
             raise Refused("a node has just been replaced")
         if operation != "remove-peer":
             # No agent reconnects to such a member. Unless one is spared, a partition may become permanent.

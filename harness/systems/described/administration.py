@@ -35,11 +35,12 @@ class _MembershipKeys(msgspec.Struct, forbid_unknown_fields=True):
     join: Any = None
     start_first: bool = False
     arguments: str | None = None
+    hand_over: Any = None
 
 
 @dataclass(frozen=True, slots=True)
 class Membership:
-    """How a member is replaced. Another member gets these actions."""
+    """How a member is added, removed or replaced. Another member gets these actions."""
 
     members: Sequence[Action]
     """Their result names the members."""
@@ -49,6 +50,8 @@ class Membership:
     """Whether the new member starts before `join`."""
     arguments: Sequence[str]
     """What a new member's command has in addition."""
+    hand_over: Sequence[Action] = ()
+    """The leader gets these, and must make the member its successor."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -85,6 +88,11 @@ def _read_membership(reader: Reader, table: Mapping[str, Any], deployment: Deplo
     if given.start_first and given.join is None:
         raise reader.fail("membership.start_first", "it has no effect without `join`")
     join = () if given.join is None else read_actions(reader, given.join, "membership.join", _CHANGE)
+    hand_over: Sequence[Action] = ()
+    if given.hand_over is not None:
+        if "leader" not in reader.content:
+            raise reader.fail("membership.hand_over", "the leader performs it, so the file needs [leader]")
+        hand_over = read_actions(reader, given.hand_over, "membership.hand_over", _CHANGE)
     arguments: Sequence[str] = ()
     if given.arguments is not None:
         saved = [name for one in join for name in one.save if not given.start_first]
@@ -98,4 +106,5 @@ def _read_membership(reader: Reader, table: Mapping[str, Any], deployment: Deplo
         join,
         given.start_first,
         arguments,
+        hand_over,
     )

@@ -67,6 +67,9 @@ class Launcher:
         self._short_homes = cluster if isinstance(cluster, ClusterWithShortHomes) else None
         if isinstance(cluster, ClusterWithWorkingDirectories) and not options.adopted:
             cluster.start_processes_on_disks()
+        self._context = context
+        self._nodes = options.nodes
+        """The present members."""
         self._ready: set[str] = set()
         self.replicas: dict[str, Replica] = {}
         listening = options.client_nodes if description.via is None else ()
@@ -87,6 +90,21 @@ class Launcher:
                 )
             self._set_stop_signal(service)
         self._dependencies = close_dependencies(find_direct_dependencies(description))
+
+    def follow_members(self, options: Options) -> None:
+        """Let the placeholders name the nodes of these options, and give each new one its replica."""
+        self._nodes = options.nodes
+        first = self.replicas[self._options.nodes[0]]
+        for host in options.nodes:
+            if host not in self.replicas:
+                self.replicas[host] = replica = Replica(
+                    *(self.cluster, self._context, self._description, first.service),
+                    *(host, options, self.list_values),
+                    is_first=False,
+                    shared_port=self._description.port,
+                )
+                self._supervise(replica, 0)
+                replica.follow_starts()
 
     def _list_hosts(self, service: Service) -> Sequence[str]:
         if service.name:
@@ -109,8 +127,10 @@ class Launcher:
         """Return the replicas of the host's service, with the host itself."""
         if host in self.replicas and (hosts := self.replicas[host].service.hosts):
             return hosts
-        if host in self._options.nodes:
-            return self._options.nodes
+        if host in self._nodes:
+            return self._nodes
+        if host in self._options.nodes + self._options.spares:
+            return [node for node in self.cluster.nodes if node in self._nodes or node == host]
         return next((hosts for hosts in self._options.roles.services.values() if host in hosts), (host,))
 
     def find_contact(self, host: str) -> str:
@@ -130,7 +150,7 @@ class Launcher:
             **(options.extra or {}),
             **self._find_addresses({"address": [host], "addresses": peers, "first": [first]}),
             "node": host,
-            "number": peers.index(host) + 1,
+            "number": (self.cluster.nodes if self._options.spares else peers).index(host) + 1,
             "port": (replica and replica.service.port) or description.port,
             "nodes": ",".join(peers),
             "here": self._here,

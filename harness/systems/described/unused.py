@@ -67,6 +67,7 @@ def _iter_optional_roles(
     if membership := description.membership:
         yield "membership.remove", membership.remove, "--nemesis=membership"
         yield "membership.join", membership.join, "--nemesis=membership"
+        yield "membership.hand_over", membership.hand_over, "--nemesis=membership:hand-over"
     rows = description.requests
     for row, actions in rows.items():
         if _is_untried(actions, tried):  # finding a workload imports it

@@ -82,6 +82,8 @@ STATE = "cluster-state"
 
 CHANGE_SECONDS = 15.0
 """The timeout of a membership change, which may have to wait for an election."""
+ATTEMPT_SECONDS = 10.0
+"""The timeout of one attempt to add or remove a member."""
 COMPACTION_SECONDS = 15.0
 """The timeout of a compaction. etcd sleeps after each batch, and a hunt may make that a single revision."""
 JOIN_SECONDS = 30.0
@@ -153,6 +155,8 @@ class Etcd(System):
     lifecycle_requests = REQUESTS
     search_space = SEARCH_SPACE
     ports: Sequence[int] = (CLIENT_PORT,)
+    needs_peers_to_join = True
+    """A new member exits if no peer gives it the list of members."""
 
     # Properties, because a subclass may not call this class's constructor.
 
@@ -164,6 +168,11 @@ class Etcd(System):
     @cached_property
     def _learners(self) -> set[str]:
         """The nodes that were added as learners, and are not known to be promoted."""
+        return set()
+
+    @cached_property
+    def _announced(self) -> set[str]:
+        """The nodes between `announce_node` and the success of `admit_node`, which do their waiting."""
         return set()
 
     @cached_property
@@ -222,7 +231,7 @@ class Etcd(System):
             **_convert_settings_to_flags(options),
         }
         is_replaced = arguments["--initial-cluster-state"] == "existing"
-        is_joining = is_replaced and not await self._has_joined(cluster, node)
+        is_joining = is_replaced and node not in self._announced and not await self._has_joined(cluster, node)
         if is_joining:
             await self._await_peers_ready(cluster, options, node)
         program = options.agent or ["etcd"]
@@ -236,7 +245,7 @@ class Etcd(System):
                 await kv.read("ready")
             return ""
 
-        await await_nodes(cluster, timeout, explain_not_ready)
+        await await_nodes(cluster, timeout, explain_not_ready, nodes=options.nodes)
 
     async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool | Unsettled:
         """Try to promote the remaining learners, and return whether all members are now voters.
@@ -348,6 +357,37 @@ class Etcd(System):
             )
         return True
 
+    # --- Resizable
+
+    async def announce_node(self, cluster: Cluster, options: Options, node: str) -> None:
+        others = [one for one in options.nodes if one != node]
+        self._announced.add(node)
+        await cluster.wipe(node)
+        await cluster.write(node, STATE, b"existing")
+        async with asyncio.timeout(ATTEMPT_SECONDS):
+            if node not in await self._fetch_member_ids(cluster, others):
+                url = f"http://{cluster.address(node)}:{PEER_PORT}"
+                member = {"peerURLs": [url], "isLearner": next(self._is_learner_cycle)}
+                await self._request_from_any_member(cluster, others, "cluster/member/add", member)
+            # A new member exits if the peer that it asks does not know it yet.
+            for other in filter(cluster.is_process_running, others):
+                listed = await self._request_as_admin(cluster, other, "cluster/member/list", {})
+                if {_find_member_node_name(cluster, one) for one in listed["members"]} != {*options.nodes}:
+                    raise Refused(f"{other} has an old list of members")
+
+    async def admit_node(self, cluster: Cluster, options: Options, node: str) -> None:
+        async with asyncio.timeout(ATTEMPT_SECONDS):
+            await self._promote_learners(cluster, options)
+            await self._request_as_admin(cluster, node, "kv/range", _ANY_KEY)  # fails on a learner
+        self._announced.discard(node)
+
+    async def remove_node(self, cluster: Cluster, options: Options, node: str) -> None:
+        others = [one for one in options.nodes if one != node]
+        async with asyncio.timeout(ATTEMPT_SECONDS):
+            if (member := (await self._fetch_member_ids(cluster, others)).get(node)) is not None:
+                await self._request_from_any_member(cluster, others, "cluster/member/remove", {"ID": member})
+        self._learners.discard(node)
+
     async def _promote_learners(self, cluster: Cluster, options: Options) -> None:
         """Try once to make each learner a voter. etcd refuses until the learner has caught up."""
         for member in (
@@ -437,12 +477,15 @@ class Etcd(System):
 
         The member is the first of `nodes` that serves a linearizable read. Raises Refused if none does.
         """
-        for node in nodes:
-            if cluster.is_process_running(node):
-                with suppress(*_FAILURES):
-                    await self._request_as_admin(cluster, node, "kv/range", _ANY_KEY)
+        why = "no member has a quorum"
+        for node in filter(cluster.is_process_running, nodes):
+            with suppress(*_FAILURES):
+                await self._request_as_admin(cluster, node, "kv/range", _ANY_KEY)
+                try:
                     return await self._request_as_admin(cluster, node, what, request)
-        raise Refused("no member has a quorum")
+                except (Refused, Indeterminate) as error:
+                    why = str(error)
+        raise Refused(why)
 
     async def _request_as_admin(
         self,

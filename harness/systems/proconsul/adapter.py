@@ -25,7 +25,7 @@ from splitbrain.harness.support.import_path import is_found_by_environment
 from splitbrain.harness.systems import MembershipBounds, Options, Promise, System, await_nodes
 from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
 from splitbrain.harness.systems.consul_api import promises as consul_promises
-from splitbrain.harness.systems.consul_api import timing
+from splitbrain.harness.systems.consul_api import resizing, timing
 from splitbrain.harness.systems.consul_api.availability import build_availability_promise
 from splitbrain.harness.systems.consul_api.client import (
     DATACENTERS_MAX,
@@ -110,6 +110,8 @@ class Proconsul(System):
         """The cluster's key when each node was last wiped. Its keyring file must override that key later."""
         self._needs_retry_join: set[str] = set()
         """The nodes that cannot rely on remembered members, even with `join=once`."""
+        self._added: set[str] = set()
+        """The servers that were added to a running cluster. They must not form one of their own."""
         self._agent_files = AgentFiles()
         self._maintenance = Operator()
 
@@ -249,7 +251,7 @@ class Proconsul(System):
             **({"node_id": self._impostors[node]} if node in self._impostors else {}),
             "server": server,
             "datacenter": global_options.get_datacenter_of(node),
-            **({"bootstrap_expect": int(expect)} if server else {}),
+            **({"bootstrap_expect": int(expect)} if server and node not in self._added else {}),
             "bind_addr": cluster.address(node),
             "client_addr": "0.0.0.0",
             "ports": {"dns": -1, "serf_wan": 8302 if global_options.datacenters > 1 else -1},
@@ -318,7 +320,7 @@ class Proconsul(System):
             return why
 
         try:
-            await await_nodes(cluster, timeout, explain_not_ready)
+            await await_nodes(cluster, timeout, explain_not_ready, nodes=options.nodes)
         finally:
             await asyncio.gather(*(client.close() for client in clients.values()))
 
@@ -505,6 +507,24 @@ class Proconsul(System):
                         raise
         raise Refused("no server runs")
 
+    # --- Resizable
+
+    async def announce_node(self, cluster: Cluster, options: Options, node: str) -> None:
+        if self._maintenance.rotation.is_switching:
+            raise Refused("the gossip key is being rotated")
+        self._added.add(node)
+        self._needs_retry_join.add(node)
+        self._gossip_keys[node] = self._maintenance.rotation.key
+        await cluster.wipe(node)
+
+    async def admit_node(self, cluster: Cluster, options: Options, node: str) -> None:
+        await resizing.confirm_voter(cluster, options, node)
+
+    async def remove_node(self, cluster: Cluster, options: Options, node: str) -> None:
+        if not self._maintenance.is_removal_safe():
+            raise Refused("a node has just been replaced")
+        await resizing.remove_server(cluster, options, node, self._get_current_node_name(node))
+
     def open_http_client(self, cluster: Cluster, options: Options, node: str) -> HttpClient:
         """Return a client of the node's HTTP API.
 
@@ -573,7 +593,7 @@ class Proconsul(System):
             (one.extra or {}).get("leave_on_terminate") == "true"
             for one in (options, options.apply_upgrade())
         )
-        removes_servers = options.servers % 2 == 0 or may_leave or bool(options.agent)
+        removes_servers = options.servers % 2 == 0 or may_leave or bool(options.agent or options.spares)
         return build_availability_promise(
             options, self._get_gossip_bounds_if_known(options), removes_servers=removes_servers
         )

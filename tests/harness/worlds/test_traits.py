@@ -91,7 +91,8 @@ def test_options_are_checked_against_the_traits_of_a_users_world(define_world):
 
 
 def test_a_users_world_is_never_replaced_by_the_simulator(define_world):
-    assert get_world_traits(define_world(traits=get_world_traits("sim"))) == WorldTraits(has_processes=False)
+    expected = WorldTraits(has_processes=False, has_spare_nodes=True)
+    assert get_world_traits(define_world(traits=get_world_traits("sim"))) == expected
 
 
 def test_the_name_in_a_stored_record_imports_nothing(tmp_path, monkeypatch):

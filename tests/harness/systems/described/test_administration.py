@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from splitbrain import Indeterminate, Options
+from splitbrain import Indeterminate, Options, start_cluster
 from splitbrain.harness.systems.described import members
 from splitbrain.harness.systems.described.file import read_description
 from splitbrain.harness.systems.described.reading import InvalidSystemFile
@@ -224,3 +224,34 @@ def test_ready_fills_the_placeholders_of_equals(play):
 def test_a_node_with_another_value_than_equals_is_not_ready(play):
     with pytest.raises(SetupError, match="the value is other"):
         play(READY % "other")
+
+
+def test_the_leader_hands_over_to_the_named_member(play, tmp_path):
+    async def scenario(system, cluster):
+        has_succeeded = await system.try_leadership_transfer(cluster, OPTIONS, "n3")
+        return system.can_transfer_leadership, has_succeeded
+
+    (tmp_path / "leader").write_text("n2")
+    hand_over = """hand_over = "sh -c 'echo {member} > {here}/leader; echo {node} > {here}/asked'" """
+    assert play('leader = "cat {here}/leader"' + MEMBERSHIP + hand_over, scenario) == (True, True)
+    assert (tmp_path / "asked").read_text() == "n2\n"
+
+
+def test_a_hand_over_needs_a_leader(tmp_path):
+    (tmp_path / "s.toml").write_text(NODE + MEMBERSHIP + 'hand_over = "true"')
+    with pytest.raises(InvalidSystemFile, match=r"membership.hand_over: .* needs \[leader\]"):
+        read_description(str(tmp_path / "s.toml"))
+
+
+def test_a_node_is_added_and_another_removed_with_the_actions_of_a_replacement(real_processes, tmp_path):
+    command = """command = '''sh -c 'echo {number} {nodes} "$@"; exec sleep 600' sh'''\nnodes = 3"""
+    (tmp_path / "s.toml").write_text(command + MEMBERSHIP)
+    (tmp_path / "members").write_text("n1\nn2\nn3\n")
+    options = {"share": str(tmp_path), "store": tmp_path / "store", "faults": ["membership:add"]}
+    with start_cluster(system=str(tmp_path / "s.toml"), **options) as cluster:
+        with cluster.fault("membership:remove:n1"):
+            assert cluster.is_running("n1")
+        assert not cluster.is_running("n1")
+        with cluster.fault("membership:add:n4"):
+            cluster.wait_until(lambda: "4 n2,n3,n4 --ticket=ticket-n4" in cluster.log("n4"))
+    assert (tmp_path / "members").read_text().split() == ["n2", "n3", "n4"]
