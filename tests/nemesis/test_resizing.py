@@ -15,6 +15,7 @@ from splitbrain.harness.history import COMPARE
 from splitbrain.harness.options import parse_run_options, resolve
 from splitbrain.harness.scenarios import files
 from splitbrain.harness.scenarios.scenario import simulate, simulate_seed
+from splitbrain.harness.simulation.seeds import SweepPlan
 from splitbrain.harness.systems.proconsul.adapter import Proconsul
 from tests.support.commands import ROOT
 from tests.support.hunt_trials import draw_trial
@@ -178,3 +179,29 @@ def test_a_stored_scenario_gets_the_spare_nodes_that_it_names():
     played = simulate(files.read(ROOT / "tests/harness/store/releases/format-8/resize/scenario.json"))
     assert list_member_changes(played.history)[-1].members == ("n2", "n3", "n4")
     assert played.failure is None
+
+
+AMID_CUTS = "partition:leader[name=cut every=7 duration=3],membership:add:remove[during=cut]"
+AMID_TRANSFERS = (
+    "membership:add:remove[every=4 duration=1],maintenance:transfer-leader[every=0.3 duration=0.1],network"
+)
+SIX_VOTERS = "membership:add[start=1 duration=1],kill:minority[start=6 duration=15]"
+
+
+@pytest.mark.nightly(keep=1)
+@pytest.mark.parametrize(
+    ("bug", "nemesis", "nodes", "invariant"),
+    [
+        ("CountsNonvotersForLease", AMID_CUTS, 3, "Lease Quorum"),
+        ("KeepsTruncatedConfiguration", AMID_CUTS, 3, "Latest Configuration"),
+        ("CountsRemovedLeaderInQuorum", AMID_TRANSFERS, 3, "Commit Quorum"),
+        ("RemovesTwoServersAtOnce", SIX_VOTERS, 5, "One Change at a Time"),
+    ],
+    ids=["lease", "truncation", "removed-leader", "two-at-once"],
+)
+def test_a_change_of_size_finds_a_bug_in_the_counting_of_voters(bug, nemesis, nodes, invariant):
+    cluster = {"bug": bug, "nodes": nodes, "servers": nodes, "reads": "default"}
+    load = {"rate": 10.0, "concurrency": 6, "time_limit": 30.0}
+    plan = SweepPlan(workloads=("register",), nemesis=nemesis, **cluster, **load)
+    runs = (simulate_seed(plan.build_test_record("register", seed)) for seed in range(10))
+    assert any(played.failure == f"invalid: {invariant}" for played in runs)
