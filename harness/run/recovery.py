@@ -501,7 +501,8 @@ class RecoveryPhase:
         without = f", without {', '.join(sorted(self.left_out))}" if self.left_out else ""
         has_served = any(op.type == "ok" and op.node in self._silent for op in self._earlier)
         may_have_served = has_served or len(self._earlier) == self.driver.latest.maxlen
-        since_ns = self._healed_ns if may_have_served else self._fault_free_ns
+        # Only this phase asks whether the system has settled, but clients have asked all the time.
+        since_ns = self._fault_free_ns if self._silent and not may_have_served else self._healed_ns
         since = f"from {since_ns / 1e9:.1f} s on" if may_have_served else "after the last heal"
         seconds = (self.driver.now() - since_ns) / 1e9
         exited = ", ".join(self._list_exited_nodes()) if self.bound_seconds < self._limit_seconds else ""

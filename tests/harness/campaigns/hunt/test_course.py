@@ -468,7 +468,7 @@ def test_the_stored_sample_opens_whole_and_is_extended(sample, tmp_path):
         run |= {"role": "trial", "faults": None, "trial": run["trial"] and run["trial"] | added}
     for entry in expected["entries"]:
         entry |= {"fault_count": 0, "unfinished_causes": [], "probes": [], "fallback": ""}
-        entry |= {"cell": None, "is_advisory": False, "stride": 0.0, "batch": 1}
+        entry |= {"cell": None, "is_advisory": False, "stride": 0.0, "batch": 1, "test": None}
     expected["hunt"] = {"places": None, "fallback": "", "checklist": None} | expected["hunt"]
     assert msgspec.to_builtins(store.read(sample, record.NightRecord)) == expected | {
         "kept": [],
