@@ -15,7 +15,15 @@ from splitbrain.harness.generator.core import get_own_key
 from splitbrain.harness.history import COMPARE, NEMESIS, Op
 from splitbrain.harness.reading.judge.windows import Terms, list_windows
 from splitbrain.harness.roster import Roster
-from splitbrain.harness.run import aftermath, assertions, final_phase, lateness, replicas, rotations
+from splitbrain.harness.run import (
+    aftermath,
+    assertions,
+    changes_of_size,
+    final_phase,
+    lateness,
+    replicas,
+    rotations,
+)
 from splitbrain.harness.run.client_restarts import ClientRestarts
 from splitbrain.harness.run.continuation import Continuation, ContinuationPhase
 from splitbrain.harness.run.crowding import CpuLoadMonitor
@@ -366,11 +374,19 @@ class PhaseRunner:
 
     async def _report_what_was_left(self) -> None:
         self._restarts.report()
-        for node in () if self.problems.must_stop() else self.roster.list_undecided():
-            message = f"The system never confirmed the addition or removal of {node}, even after the heal."
-            self.problems.add("doubt", message, code="undecided-member", node=node)
+        if not self.problems.must_stop():
+            self._report_changes_of_size()
         if self.test.nemesis.rotations and not self.problems.is_fatal():
             rotations.report_unfinished_rotations(self.test, self.injector.build_history(), self.problems)
+
+    def _report_changes_of_size(self) -> None:
+        undecided = self.roster.list_undecided()
+        for node in undecided:
+            message = f"The system never confirmed the addition or removal of {node}, even after the heal."
+            self.problems.add("doubt", message, code="undecided-member", node=node)
+        has_failed = self.driver.has_failed or self._cycle.has_failed_to_recover
+        if self._takes_turns and not (undecided or has_failed):
+            changes_of_size.report_missing_changes(self.test, self.injector.build_history(), self.problems)
 
     async def _report_clients(self) -> None:
         """Report a client program that has broken, or a process of clients that has frozen."""

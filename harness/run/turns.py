@@ -40,7 +40,7 @@ from splitbrain.harness.faults.timeline import (
 from splitbrain.harness.faults.wording import format_nodes
 from splitbrain.harness.generator import Operation, nanoseconds
 from splitbrain.harness.records.availability import LEADER
-from splitbrain.harness.run import absences, evidence, takeover
+from splitbrain.harness.run import absences, changes_of_size, evidence, takeover
 from splitbrain.harness.run.cycle import FaultCycle, Outcome, Turn
 from splitbrain.harness.run.driver import PhaseDriver
 from splitbrain.harness.run.injection import FaultInjector
@@ -170,6 +170,7 @@ class TurnTaker:
                 for turn in itertools.islice(self._turns[series.name], 1):
                     await self._take(replace(turn, steps=turn.steps[:1], awaits_takeover=False))
         await self._retry_missed_faults()
+        await self._make_missing_changes_of_size()
         long_fault = evidence.choose_long_fault(self._test, self._injector.build_history())
         if long_fault and not (self._driver.reaction and self._driver.reaction.has_seen_detection):
             await self._take(self._build_added_turn(*long_fault, awaits_takeover=False))
@@ -312,6 +313,14 @@ class TurnTaker:
                 for turn in itertools.islice(self._turns[name], 1):
                     factor = 2**attempt if turn.series.timing == "open" else 1
                     await self._take(replace(turn, seconds=turn.seconds * factor, awaits_takeover=False))
+
+    async def _make_missing_changes_of_size(self) -> None:
+        for series, change in changes_of_size.list_missing_changes(
+            self._test, self._injector.build_history()
+        ):
+            start = Operation(series.kind.start_operation_name, ["one", change])
+            seconds = takeover.compute_service_seconds(self._test)
+            await self._take(Turn(series, [start], seconds, awaits_takeover=False))
 
     async def _test_availability(self) -> None:
         if not absences.map_targets(self._test):

@@ -78,6 +78,21 @@ def test_a_cluster_goes_from_three_nodes_to_five_and_back_and_its_scenario_repea
     assert simulate(played.scenario).trace == played.trace
 
 
+def test_a_change_for_which_the_schedule_had_no_room_is_made_at_the_end():
+    played = play(BOTH, "--time-limit=1")
+    assert played.results.outcome == "valid"
+    assert [len(one.members) for one in list_member_changes(played.history)] == [5, 3]
+
+
+def test_a_run_in_which_only_one_of_both_changes_took_effect_is_no_pass(monkeypatch):
+    monkeypatch.setattr(
+        "splitbrain.nemesis.resizing.Resizer._draw_count", lambda self, change, _: change == "add"
+    )
+    played = play(BOTH, "--time-limit=16", "--interval=7", "--rate=5")
+    assert played.results.outcome == "unknown"
+    assert "missing-change" in [problem.code for problem in played.results.problems]
+
+
 def test_the_final_reads_and_the_replicas_are_those_of_the_members():
     plan = "membership:add:n4[start=1 duration=2],membership:remove:n1[start=4 duration=2]"
     played = play(plan, "--time-limit=8", workload="set")

@@ -1,0 +1,36 @@
+"""Finds the changes of a cluster's size that the user has named, and that no fault has made.
+
+`membership:add,membership:remove` is one kind of fault, which either change would count as tested.
+"""
+
+from __future__ import annotations
+
+from splitbrain.harness.faults.kinds import MEMBERSHIP
+from splitbrain.harness.faults.kinds.operators import ADD, REMOVE, ActionRecord
+from splitbrain.harness.faults.timeline import list_effective_faults
+from splitbrain.harness.history import History
+from splitbrain.harness.run.problems import Problems
+from splitbrain.harness.test import FaultSeries, Test
+
+
+def list_missing_changes(test: Test, history: History) -> list[tuple[FaultSeries, str]]:
+    """Return each such change with its series. An addition comes first, to make room for a removal."""
+    if all(series.kind != MEMBERSHIP for series in test.nemesis.series):
+        return []
+    records = (fault.record for fault in list_effective_faults(history))
+    made = {record.change for record in records if isinstance(record, ActionRecord)}
+    return [
+        (series, change)
+        for series in test.nemesis.series
+        if series.kind == MEMBERSHIP
+        and {ADD, REMOVE} <= {*series.fault.words}
+        and not series.fault.is_optional
+        for change in (ADD, REMOVE)
+        if change not in made
+    ]
+
+
+def report_missing_changes(test: Test, history: History, problems: Problems) -> None:
+    for _, change in list_missing_changes(test, history):
+        message = f"No fault membership:{change} took effect, not even alone after the other faults."
+        problems.add("doubt", message, code="missing-change")
