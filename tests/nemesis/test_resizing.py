@@ -78,10 +78,13 @@ def test_a_cluster_goes_from_three_nodes_to_five_and_back_and_its_scenario_repea
     assert simulate(played.scenario).trace == played.trace
 
 
-def test_a_change_for_which_the_schedule_had_no_room_is_made_at_the_end():
-    played = play(BOTH, "--time-limit=1")
+def test_a_change_that_the_schedule_has_missed_is_made_at_the_end(monkeypatch):
+    added, removed_in_schedule, removed_at_end = 2, 0, 1
+    counts = iter([added, removed_in_schedule, removed_at_end])
+    monkeypatch.setattr("splitbrain.nemesis.resizing.Resizer._draw_count", lambda *_: next(counts))
+    played = play(BOTH, "--time-limit=16", "--interval=7", "--rate=5")
     assert played.results.outcome == "valid"
-    assert [len(one.members) for one in list_member_changes(played.history)] == [5, 3]
+    assert [len(one.members) for one in list_member_changes(played.history)] == [5, 4]
 
 
 def test_a_run_in_which_only_one_of_both_changes_took_effect_is_no_pass(monkeypatch):
