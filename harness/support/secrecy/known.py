@@ -98,10 +98,24 @@ class Secrets:
 
     def hide_output(self, text: str) -> str:
         """Hide the known, marked and random-looking values in a program's output. Line breaks stay."""
-        text = self.hide_values(text)
+        text = self.hide_values(self._hide_marked_around_values(text))
         spans = [*context.find_marked_values(text)]
         for begin, end in find_random_words(text):
             if text[begin:end] not in self.own_words and not self._is_public(text[begin:end]):
+                spans.append((begin, end))
+        return context.replace_spans(text, spans, keeps_lines=True)
+
+    def _hide_marked_around_values(self, text: str) -> str:
+        """Hide each marked value that contains a known one. Without that part, its form would be lost."""
+        if not (known := self.find(spellings.encode(text))):
+            return text
+        spans = []
+        for begin, end in context.find_marked_values(text):
+            first = len(spellings.encode(text[:begin]))
+            last = first + len(spellings.encode(text[begin:end]))
+            overlapping = [span for span in known if span[0] < last and first < span[1]]
+            # A known value that reaches further must stay whole, or the rest of it would not be found.
+            if overlapping and first <= overlapping[0][0] and overlapping[-1][1] <= last:
                 spans.append((begin, end))
         return context.replace_spans(text, spans, keeps_lines=True)
 

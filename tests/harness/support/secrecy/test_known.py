@@ -183,3 +183,13 @@ def test_a_token_of_a_well_known_form_is_hidden_but_not_within_a_word(prefix):
     assert Secrets().hide_output(f"got {token} and\\n{token}") == "got (hidden) and\\n(hidden)"
     for text in (f"got x{token}", f"got {prefix}short"):
         assert Secrets().hide_output(text) == text
+
+
+def test_a_token_is_hidden_whole_although_a_part_of_it_is_known():
+    header = "eyJhbGciOiJIUzI1NiJ9"
+    line = f"vérifié {header}.eyJzdWIiOiJhZG1pbiJ9.PlainSignature"
+    assert Secrets([header]).hide_output(line) == "vérifié (hidden)"
+
+
+def test_a_known_value_is_hidden_whole_although_a_part_of_it_is_marked():
+    assert Secrets(["walrus9 tango"]).hide_output("password=walrus9 tango") == "password=(hidden)"
