@@ -12,6 +12,8 @@ A method reports the outcome of its request in one of three ways:
 Any other exception is reported as a bug in the adapter. A client must not retry a request that may have taken
 effect, because the checker would see two writes where the history has one. It needs no timeouts: the harness
 cancels a call that takes too long, records `info`, and opens a new client.
+
+Each protocol here also tells which functions a client program may offer (`client_program.list_functions`).
 """
 
 from __future__ import annotations
@@ -80,6 +82,18 @@ class Deleting(Protocol):
 
     async def delete(self, key: str) -> None:
         """Delete the key. Deleting a missing key succeeds."""
+        ...
+
+
+class ReadingLocally(Protocol):
+    """A client program or a system file that can read one replica's own copy.
+
+    The copies of all written keys must then become equal at the end of a run. An adapter is `Replicated`
+    instead.
+    """
+
+    async def read_local(self, key: str) -> Any:
+        """Return the key's value on this node, or None, without consulting another node."""
         ...
 
 
@@ -554,4 +568,13 @@ class DatacenterFailover(Discovering, Protocol):
 
         The client's own datacenter is preferred. Returns `("", [])` if no datacenter has any.
         """
+        ...
+
+
+@runtime_checkable
+class LatencyEstimates(Protocol):
+    """A `KV` client whose system estimates network latencies, for the workload `coordinates`."""
+
+    async def estimate_round_trip_seconds(self, node: str, others: Sequence[str]) -> Sequence[float]:
+        """Return the estimated round-trip seconds from `node` to each of `others`, or 0 where unknown."""
         ...

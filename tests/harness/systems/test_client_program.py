@@ -193,3 +193,8 @@ def test_a_function_that_the_system_file_does_not_call_gets_a_warning():
     command = "echo", '{"functions": ["put_job", "finish"]}'
     with pytest.warns(UserWarning, match="'finish', which nothing calls"):
         assert client_program.find_program_problem(command, ("put_job",)) is None
+
+
+@pytest.mark.parametrize("name", ["read_local", "estimate_round_trip_seconds"])
+def test_a_program_may_offer_a_function_whose_protocol_no_code_names(name):
+    assert name in client_program.list_functions()

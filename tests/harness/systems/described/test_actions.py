@@ -397,7 +397,7 @@ def test_a_setup_repeats_only_the_action_that_failed_and_runs_once(load, machine
 def test_a_failed_command_shows_both_ends_of_a_long_output(load, machine):
     system = load("setup = \"sh -c 'echo bad option; seq 900; echo giving up; exit 3'\"")
     with pytest.raises(SetupError, match=r'3: "bad option 1 2 .{,200} \.\.\. .{,400} 900 giving up"'):
-        asyncio.run(system.run_setup(machine, OPTIONS, 0.1))
+        asyncio.run(system.run_setup(machine, OPTIONS, 2))  # a busy machine must finish the command once
 
 
 def test_a_setup_goes_to_the_next_node_after_a_redirect(load, machine):
