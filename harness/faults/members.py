@@ -1,11 +1,10 @@
-"""Who was a member when, in the history of a cluster that has grown or shrunk."""
+"""The members at each time, in the history of a cluster that has grown or shrunk."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
 
-from splitbrain.harness.faults.kinds import MEMBERSHIP
 from splitbrain.harness.faults.operations import list_fault_operations
 from splitbrain.harness.faults.timeline import ClusterFaultState
 from splitbrain.harness.history import History
@@ -19,7 +18,7 @@ def find_members_at(history: History, first_nodes: Sequence[str], time_ns: int) 
     state = ClusterFaultState(time_ns, time_ns)
     for operation in list_fault_operations(history):
         record, completed = operation.record, operation.completed
-        if completed is None or operation.fault.kind != MEMBERSHIP.name or record.members is None:
+        if completed is None or not operation.names_members:
             continue
         if completed.time <= time_ns:
             state = replace(state, members=record.members, undecided=record.undecided)
@@ -32,8 +31,8 @@ def find_members_at(history: History, first_nodes: Sequence[str], time_ns: int) 
 
 def list_all_members(history: History, first_nodes: Sequence[str]) -> list[str]:
     """Return the run's first nodes, and then each other one that it has tried to add or remove."""
-    records = (one.record for one in list_fault_operations(history) if one.fault.kind == MEMBERSHIP.name)
-    changed = (node for record in records if record.members is not None for node in record.aimed_nodes)
+    records = (one.record for one in list_fault_operations(history) if one.names_members)
+    changed = (node for record in records for node in record.aimed_nodes)
     return [*dict.fromkeys([*first_nodes, *changed])]
 
 
@@ -48,10 +47,10 @@ def find_former_members(history: History) -> set[str]:
 def list_member_changes(history: History) -> list[ClusterFaultState]:
     """Return a state without faults or duration for each completion that names other members."""
     changes: list[ClusterFaultState] = []
-    named: list[tuple[Sequence[str], Sequence[str]]] = []
+    named: list[tuple[Sequence[str] | None, Sequence[str]]] = []
     for operation in list_fault_operations(history):
         record, completed = operation.record, operation.completed
-        if completed is None or operation.fault.kind != MEMBERSHIP.name or record.members is None:
+        if completed is None or not operation.names_members:
             continue
         if named[-1:] != [(record.members, record.undecided)]:
             named.append((record.members, record.undecided))

@@ -65,6 +65,11 @@ class FaultOperation:
         return FaultOperation(begun, completed, FaultId(name, begun.fault_id), kind, record)
 
     @property
+    def names_members(self) -> bool:
+        """Whether its record has the cluster's members. A user's fault may have such a field too."""
+        return self.record.members is not None and self.kind.changes_members
+
+    @property
     def is_start(self) -> bool:
         return is_fault_start(self.begun.f)
 

@@ -31,7 +31,6 @@ from typing import Any
 from splitbrain.harness.faults.kinds import (
     KILL,
     KINDS,
-    MEMBERSHIP,
     FaultId,
     FaultKind,
     FaultRecord,
@@ -260,7 +259,7 @@ class _StateTrace:
         after = compute_state_after(before, operation)
         if after is None:
             return False
-        if record.members is not None and fault.kind == MEMBERSHIP.name:
+        if operation.names_members:
             self._members, self._undecided = record.members, record.undecided
         is_whole_kind = operation.is_stop and fault.key is None
         for one in [*filter(fault.heals, self._keyed)] if is_whole_kind else self._keyed.keys() & {fault}:

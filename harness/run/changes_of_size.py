@@ -5,7 +5,6 @@
 
 from __future__ import annotations
 
-from splitbrain.harness.faults.kinds import MEMBERSHIP
 from splitbrain.harness.faults.kinds.operators import ADD, REMOVE, ActionRecord
 from splitbrain.harness.faults.timeline import list_effective_faults
 from splitbrain.harness.history import History
@@ -15,14 +14,14 @@ from splitbrain.harness.test import FaultSeries, Test
 
 def list_missing_changes(test: Test, history: History) -> list[tuple[FaultSeries, str]]:
     """Return each such change with its series. An addition comes first, to make room for a removal."""
-    if all(series.kind != MEMBERSHIP for series in test.nemesis.series):
+    if not any(series.kind.changes_members for series in test.nemesis.series):
         return []
     records = (fault.record for fault in list_effective_faults(history))
     made = {record.change for record in records if isinstance(record, ActionRecord)}
     return [
         (series, change)
         for series in test.nemesis.series
-        if series.kind == MEMBERSHIP
+        if series.kind.changes_members
         and {ADD, REMOVE} <= {*series.fault.words}
         and not series.fault.is_optional
         for change in (ADD, REMOVE)

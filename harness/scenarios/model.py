@@ -26,10 +26,10 @@ from splitbrain.harness.assembly import (
 from splitbrain.harness.faults.kinds import (
     KILL,
     KINDS,
-    MEMBERSHIP,
     ActionRecord,
     RequestRecord,
     decode_record,
+    get_fault_kind,
 )
 from splitbrain.harness.faults.kinds.operators import ADD, RESIZES
 from splitbrain.harness.faults.operations import is_fault_start, parse_fault_name
@@ -189,7 +189,7 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
     def _format_kind(self, kind: str) -> str:
         """Return the kind with the words that make the world set up spare nodes, or links for the client."""
-        if kind == MEMBERSHIP.name and self.is_resizing:
+        if get_fault_kind(kind).changes_members and self.is_resizing:
             return f"{kind}:{ADD}"
         steps = (*self.faults, *(self.script.all_steps if self.script else ()))
         for record in (decode_record(kind, one.value) for one in steps if one.f == f"start-{kind}"):
@@ -203,7 +203,8 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
     def is_resizing(self) -> bool:
         """Whether a fault adds or removes a member. Clients then move, and the run has spare nodes."""
         steps: Sequence[Fault | ScriptStep] = self.script.all_steps if self.script else self.faults
-        starts = (step.value for step in steps if step.f == MEMBERSHIP.start_operation_name)
+        names = {kind.start_operation_name for kind in KINDS.values() if kind.changes_members}
+        starts = (step.value for step in steps if step.f in names)
         return any(ActionRecord.decode(value).change in RESIZES for value in starts)
 
     def require_known_faults(self, test: Test) -> None:

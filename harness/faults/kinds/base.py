@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple
 
 from splitbrain.harness.faults.kinds.narration import Narration, quote
@@ -97,8 +97,10 @@ class FaultKind:
     """It has no effect on a node that writes nothing to its data directory."""
     needs_steady_cluster: bool = False
     """No other fault may start during its operation. An operator's action that replaces nodes implies it."""
-    unsteady_variants: frozenset[str] = frozenset()
+    unsteady_variants: frozenset[str] = field(default=frozenset(), kw_only=True)
     """The variants for which `needs_steady_cluster` does not hold."""
+    changes_members: bool = field(default=False, kw_only=True)
+    """It may add and remove members, and its completions then name them."""
     is_graceful: bool = False
     """Its nodes get time to finish their work before they are down. A pod is then replaced by a new one."""
     drawn: Literal["always", "for applications", "on request"] = "always"

@@ -179,6 +179,7 @@ MEMBERSHIP = replace(
     UPGRADE,
     name="membership",
     replaces_nodes=True,
+    changes_members=True,
     unsteady_variants=RESIZES,
     needs=frozenset({"membership"}),
     record_type=MembershipRecord,

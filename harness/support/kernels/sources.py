@@ -17,6 +17,7 @@ SOURCES = (
     "checkers",
     "harness/errors.py",
     "harness/faults/kinds",
+    "harness/faults/members.py",
     "harness/faults/operations.py",
     "harness/faults/replayed.py",
     "harness/faults/timeline.py",

@@ -178,6 +178,7 @@ OLD_NAME_FIELDS = {"former_name", "previous_name", "start_line_name"}
 EXCEPTIONS = {
     "harness/log_errors/record.py": OLD_NAME_FIELDS,  # defines them, because `--json` has them
     "harness/log_errors/causes.py": {"start_line_name"},  # finds it on the way to today's name
+    "harness/log_errors/traces.py": {"start_line_name"},  # only the log has the library's frame
     "harness/worlds/links/protocols.py": {"former_name"},  # only live traffic has the old name of a call
     "harness/worlds/links/call_watcher.py": {"former_name"},
     "harness/faults/places.py": {"format"},  # below the store; it stops at a line of a newer release
