@@ -107,7 +107,8 @@
   // Divides the time range into bins of about 20 operations, and lists each outcome's latencies in each bin.
   function binLatencies() {
     const {start, end, open, shown} = operations, left = Math.max(span.start, 0);
-    const length = Math.round(Math.min(Math.max(shown.length / 20, 10), 200)), width = (Math.min(span.end, whole) - left) / length;
+    const length = Math.round(Math.min(Math.max(shown.length / 20, 10), 200));
+    const width = Math.max(Math.min(span.end, whole) - left, 1e-6) / length;  // a range may lie beyond the run's end
     const groups = groupEnded((i) => operations.getName("outcome", i)), bins = {};
     for (const outcome of OUTCOMES) {
       bins[outcome] = Array.from({length}, () => []);
