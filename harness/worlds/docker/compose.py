@@ -127,7 +127,13 @@ class ComposeCluster(AdoptedCluster):
 
     async def _find_containers(self) -> None:
         """Look up the nodes. Tiers may share no network, so clients join the one with the most nodes."""
-        found = await run_on_thread(inspect_containers, self._engine, self._named)
+        try:
+            found = await run_on_thread(inspect_containers, self._engine, self._named)
+        except SetupError:
+            # A container without a health check may have exited since it counted as up. Its log says why.
+            for replica, container in (await run_on_thread(self._inspect_project)).items():
+                await run_on_thread(self._check_readiness, replica, container)
+            raise
         self._found = dict(zip(self.nodes, found, strict=True))
         counts = Counter(network for one in found for network in one.networks.items())
         self._network, _ = min(counts, key=lambda network: (-counts[network], network[1]))
