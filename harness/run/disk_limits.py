@@ -6,7 +6,6 @@ import asyncio
 from collections.abc import Callable
 
 from splitbrain.harness.reading.judge.refusals import REFUSED_CALL
-from splitbrain.harness.run.exchanged_files import report_exchanged_files
 from splitbrain.harness.run.problems import Problems
 from splitbrain.harness.worlds import Cluster, InjectionError
 from splitbrain.harness.worlds.cluster import ClusterWithDiskLimits, DiskLimits
@@ -27,8 +26,6 @@ async def report_disk_limits(
 ) -> None:
     """Add a note for each limit. `now` is the history's clock, or None if the set-up has failed."""
     seconds = None if now is None else now() / 1e9
-    if seconds is not None:
-        await report_exchanged_files(cluster, problems, seconds / speed)
     if not isinstance(cluster, ClusterWithDiskLimits):
         return
     disks = await asyncio.gather(*(_read_limits(cluster, node) for node in cluster.nodes))

@@ -54,6 +54,7 @@ from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.disk_limits import report_disk_limits
 from splitbrain.harness.run.driver import StoppedAtViolation
 from splitbrain.harness.run.early_starts import EarlyStarts
+from splitbrain.harness.run.exchanged_files import report_exchanged_files
 from splitbrain.harness.run.exit_watch import ExitWatch
 from splitbrain.harness.run.exits import CrashTracker, will_restart
 from splitbrain.harness.run.final_phase import HasLongFinalPhase
@@ -360,6 +361,8 @@ class _TestRunner:
     async def _close_cluster(self, cluster: Cluster, recorder: Recorder) -> None:
         try:
             now = None if self.phases is None else recorder.now
+            if now is not None:
+                await report_exchanged_files(cluster, self.problems, now() / 1e9 / self._reached_speed)
             await report_disk_limits(cluster, self.problems, now, self._reached_speed)
             if self.test.cluster_observer is not None and self.phases is not None:
                 await self.test.cluster_observer.finish(cluster)

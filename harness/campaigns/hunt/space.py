@@ -310,6 +310,7 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
     fragile = {node for node in test.nodes if not survival.is_survived(node, KILL.name)}
     third_party = list_third_party_nodes(system, test.options)
     unaimed = fragile.union(third_party)
+    may_kill = not fragile and KILL.name not in left_out
     capabilities = _list_capabilities(largest, world, is_application=is_application)
     if any(_can_resize(given.world, one, promised) for one in tests.values()):
         capabilities |= {SPARE_NODES}
@@ -339,7 +340,7 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
         moments=declared.moments,
         events={} if is_set_up else declared.events,
         fault_seconds=system.get_fault_duration_seconds(test.options),
-        capabilities=capabilities.difference([KILL.name] * bool(fragile or KILL.name in left_out)),
+        capabilities=capabilities if may_kill else capabilities - {KILL.name},
         has_leader=_has_leader(system),
         can_transfer_leadership=can_transfer_leadership(system),
         left_out=left_out,

@@ -36,8 +36,8 @@ def announce_night(arguments: Sequence[str]) -> None:
     with suppress(argparse.ArgumentError, NewerFormat, OSError):  # the command reports these
         options = parser.parse_known_args(arguments)[0]
         root = Path(options.store or find_default_store())
-        for folder in night_files.list_nights(root)[:1] if options.resume else ():
-            check_directory_formats(folder)  # a newer release's night keeps its pages
+        if options.resume and (nights := night_files.list_nights(root)):
+            check_directory_formats(nights[0])  # a newer release's night keeps its pages
         if not options.runs_nothing:
             unstarted.write_notice(root)
 

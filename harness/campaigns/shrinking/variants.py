@@ -70,9 +70,11 @@ def _iter_variants_with_fewer_nodes(best: Scenario) -> Iterator[Scenario]:
 
     The nodes that the faults hit least often are the ones removed.
     """
+    if best.datacenters > 1 or best.names or best.is_resizing:
+        return
     steps, loop_start = get_script(best).all_steps, len(get_script(best).background)
     names = generate_node_names(best.nodes)
-    for count in (3, 1) if best.datacenters == 1 and not (best.names or best.is_resizing) else ():
+    for count in (3, 1):
         if count >= best.nodes:
             continue
         uses = {

@@ -221,10 +221,11 @@ def _lay_out_leaders(leaders: Leaders, group: str, seconds: float, *, with_depos
     periods = leaders.periods.get(group, ())
     bars = [(one, one.node, "was the leader", "") for one in periods]
     bars += [(one, one.node, "led too", "var(--offence)") for one in leaders.rivals.get(group, ())]
-    for one in periods if with_deposed and leaders.has_elections(group) else ():
-        if one.end + PROMPT_SECONDS < (until := leaders.find_step_down(one)):
-            late = LeaderPeriod(one.end, until, one.node)
-            bars.append((late, f"{one.node}, deposed", "had a successor, but still led", "var(--muted)"))
+    if with_deposed and leaders.has_elections(group):
+        for one in periods:
+            if one.end + PROMPT_SECONDS < (until := leaders.find_step_down(one)):
+                late = LeaderPeriod(one.end, until, one.node)
+                bars.append((late, f"{one.node}, deposed", "had a successor, but still led", "var(--muted)"))
     lanes: list[list[tuple[LeaderPeriod, Bar]]] = []
     for period, text, predicate, colour in bars:
         # A broken invariant comes after the last event of the history, and so may a rival's election.
