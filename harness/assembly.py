@@ -215,7 +215,7 @@ def build_test(record: TestRecord, *, has_spares: bool = False) -> Test:
 
 def list_run_capabilities(record: TestRecord, system: System, options: Options) -> frozenset[str]:
     """Return the capabilities that the adapter and the run's options add to those of its world."""
-    from splitbrain.nemesis.schedule import SEVERAL_DATACENTERS
+    from splitbrain.nemesis.offers import SEVERAL_DATACENTERS
 
     controls_nodes = not record.adopted or (record.project and is_system_file(record.system))
     own = list_adapter_capabilities(system, options) if controls_nodes else frozenset()

@@ -28,7 +28,7 @@ from splitbrain.harness.generator import Operation
 from splitbrain.harness.test import Environment, Nemesis
 from splitbrain.harness.worlds.instants import await_idle
 from splitbrain.nemesis import moments, targets
-from splitbrain.nemesis.schedule import LEADER, NEXT_LEADER
+from splitbrain.nemesis.offers import LEADER, NEXT_LEADER
 from splitbrain.nemesis.tracks import REPORTED_DELAY_SECONDS, split_start_delay
 from splitbrain.nemesis.values import list_victims
 

@@ -24,22 +24,21 @@ from splitbrain.harness.worlds.capabilities import CLIENT_LINKS
 from splitbrain.nemesis import moments, planned
 from splitbrain.nemesis.aiming import AimedFault, PlanNemesis
 from splitbrain.nemesis.composition import compose
-from splitbrain.nemesis.factory import Factory
-from splitbrain.nemesis.schedule import CONSTANT, FaultTiming, list_operations
+from splitbrain.nemesis.drawing import compute_shortest_seconds, draw_schedule, schedule_readings
+from splitbrain.nemesis.offers import CONSTANT, Offer
+from splitbrain.nemesis.schedule import FaultTiming, list_operations
 from splitbrain.nemesis.sequences import ROLLING
 from splitbrain.nemesis.tracks import Track, schedule_tracks
 
 
 @dataclass(frozen=True)
 class FaultSource:
-    """A fault of a plan, with all that its kind's factory needs to draw its targets and times."""
+    """A fault of a plan, with its nemesis and targets, and all that is needed to draw its times."""
 
     position: int
     fault: PlannedFault
-    factory: Factory
-    nodes: int
+    offer: Offer
     timing: FaultTiming
-    capabilities: frozenset[str]
     stream: str
     """The name of its random streams."""
     is_option: bool
@@ -47,22 +46,21 @@ class FaultSource:
 
     @cached_property
     def package(self) -> Package:
-        """The nemesis, and the times of the first round. Raises UnknownTarget."""
-        package = self.draw_round(0)
+        package = self.offer.package
         if self.fault.hits_client_links:
             return replace(package, capabilities=package.capabilities | {CLIENT_LINKS})
         return package
 
-    def draw_round(self, number: int) -> Package:
-        """Return the package with the times of a round."""
+    def draw_round(self, number: int) -> list[Operation]:
+        """Return the faults of a round, with their times."""
         stream = self.stream if self.is_option else f"{self.stream}/{number}"
-        return self.factory(self.nodes, self.timing, Random(stream), self.capabilities)
+        return draw_schedule(self.offer.targets, self.timing, Random(stream))
 
     def draw_turns(self, number: int) -> list[Operation]:
         """Return each target once, with the length that its fault has if nothing ends it sooner."""
         timing = replace(self.timing, is_cycled=True, short_reigns=False)
-        package = self.factory(self.nodes, timing, Random(f"{self.stream}/{number}"), self.capabilities)
-        return list_operations(package.generator)
+        faults = draw_schedule(self.offer.targets, timing, Random(f"{self.stream}/{number}"))
+        return list_operations(gen.any_of(faults, schedule_readings(self.offer.targets, timing)))
 
 
 def build_faults(
@@ -153,15 +151,19 @@ def _aim(source: FaultSource, fault: PlannedFault) -> AimedFault:
 
 
 def _build_track(source: FaultSource, aimed: AimedFault) -> Track:
+    readings = schedule_readings(source.offer.targets, source.timing)
+    first_round = source.draw_round(0)
+    if source.offer.fit_to_faults is not None:
+        source.offer.fit_to_faults(compute_shortest_seconds(first_round, source.timing))
+
     def draw_round(number: int) -> Generator:
-        steps = (source.draw_round(number) if number else source.package).generator
-        if isinstance(steps, list):
-            steps = [aimed.name_victims(step) if isinstance(step, Operation) else step for step in steps]
-        return gen.to_generator(steps)
+        faults = source.draw_round(number) if number else first_round
+        return gen.any_of([*map(aimed.name_victims, faults)], readings)
 
     fault = aimed.fault
     [kind] = source.package.kinds
-    has_given_length = bool(source.timing.duration) and isinstance(source.package.generator, list)
+    # A late reading is no reason to postpone a fault.
+    has_given_length = bool(source.timing.duration) and not readings
     return Track(
         gen.EXHAUSTED if fault.trigger.anchor else draw_round(0),
         key=aimed.label,

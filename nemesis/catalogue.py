@@ -6,22 +6,22 @@ from collections.abc import Callable, Mapping
 from functools import partial
 
 from splitbrain.harness.faults.kinds import KILL, KINDS, POWER, FaultKind
-from splitbrain.nemesis.clock import build_clock_package
-from splitbrain.nemesis.crash_point import build_crash_point_package
-from splitbrain.nemesis.disk import build_broken_disk_package, build_slow_disk_package
+from splitbrain.nemesis.clock import build_clock_offer
+from splitbrain.nemesis.crash_point import build_crash_point_offer
+from splitbrain.nemesis.disk import build_broken_disk_offer, build_slow_disk_offer
 from splitbrain.nemesis.factory import Factory
-from splitbrain.nemesis.goroutine import build_goroutine_package
-from splitbrain.nemesis.maintenance import build_maintenance_package
-from splitbrain.nemesis.membership import build_membership_package
-from splitbrain.nemesis.network import build_network_package
+from splitbrain.nemesis.goroutine import build_goroutine_offer
+from splitbrain.nemesis.maintenance import build_maintenance_offer
+from splitbrain.nemesis.membership import build_membership_offer
+from splitbrain.nemesis.network import build_network_offer
 from splitbrain.nemesis.node_faults import find_action
-from splitbrain.nemesis.partition import build_partition_package
-from splitbrain.nemesis.pause import build_pause_package
-from splitbrain.nemesis.request import build_request_package
+from splitbrain.nemesis.partition import build_partition_offer
+from splitbrain.nemesis.pause import build_pause_offer
+from splitbrain.nemesis.request import build_request_offer
 from splitbrain.nemesis.resources import descriptors, memory, processor
-from splitbrain.nemesis.simple import build_simple_package
-from splitbrain.nemesis.syscall import build_syscall_error_package, build_syscall_package
-from splitbrain.nemesis.upgrade import build_upgrade_package
+from splitbrain.nemesis.simple import build_simple_offer
+from splitbrain.nemesis.syscall import build_syscall_error_offer, build_syscall_offer
+from splitbrain.nemesis.upgrade import build_upgrade_offer
 
 
 def list_nemesis_factories() -> Mapping[str, Factory]:
@@ -30,19 +30,19 @@ def list_nemesis_factories() -> Mapping[str, Factory]:
         **_list_simple_factories(
             lambda kind: kind.drawn == "always" and kind not in (POWER, KILL) and not kind.safety_only
         ),
-        "partition": build_partition_package,
-        "network": build_network_package,
-        "clock": build_clock_package,
-        "disk": build_slow_disk_package,
+        "partition": build_partition_offer,
+        "network": build_network_offer,
+        "clock": build_clock_offer,
+        "disk": build_slow_disk_offer,
         "processor": processor,
-        "pause": build_pause_package,
-        "syscall": build_syscall_package,
-        "crash-point": build_crash_point_package,
-        "power": partial(build_simple_package, POWER),
-        "kill": partial(build_simple_package, KILL),
-        "membership": build_membership_package,
-        "maintenance": build_maintenance_package,
-        "upgrade": build_upgrade_package,
+        "pause": build_pause_offer,
+        "syscall": build_syscall_offer,
+        "crash-point": build_crash_point_offer,
+        "power": partial(build_simple_offer, POWER),
+        "kill": partial(build_simple_offer, KILL),
+        "membership": build_membership_offer,
+        "maintenance": build_maintenance_offer,
+        "upgrade": build_upgrade_offer,
     }
 
 
@@ -53,10 +53,10 @@ def list_unsurvivable_fault_factories() -> Mapping[str, Factory]:
     `--nemesis=all` does not include them.
     """
     return {
-        "broken-disk": build_broken_disk_package,
+        "broken-disk": build_broken_disk_offer,
         "memory": memory,
         "descriptors": descriptors,
-        "syscall-error": build_syscall_error_package,
+        "syscall-error": build_syscall_error_offer,
         **_list_simple_factories(lambda kind: kind.safety_only),
     }
 
@@ -64,8 +64,8 @@ def list_unsurvivable_fault_factories() -> Mapping[str, Factory]:
 def list_opt_in_fault_factories() -> Mapping[str, Factory]:
     """Return, by name, the factories of the faults that a system must survive, but that no mixture draws."""
     return {
-        "goroutine": build_goroutine_package,
-        "request": build_request_package,
+        "goroutine": build_goroutine_offer,
+        "request": build_request_offer,
         **_list_simple_factories(lambda kind: kind.drawn != "always" and not kind.safety_only),
     }
 
@@ -81,4 +81,4 @@ def list_all_factories() -> Mapping[str, Factory]:
 
 def _list_simple_factories(is_wanted: Callable[[FaultKind], bool]) -> dict[str, Factory]:
     simple = (kind for kind in KINDS.values() if find_action(kind))
-    return {kind.name: partial(build_simple_package, kind) for kind in simple if is_wanted(kind)}
+    return {kind.name: partial(build_simple_offer, kind) for kind in simple if is_wanted(kind)}

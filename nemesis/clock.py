@@ -20,17 +20,16 @@ from dataclasses import asdict
 from random import Random
 from typing import Any
 
-from splitbrain.harness import generator as gen
 from splitbrain.harness.active_faults import Effect, TimedSkew
 from splitbrain.harness.faults.kinds import FaultId
 from splitbrain.harness.faults.operations import CHECK_OFFSETS
-from splitbrain.harness.generator import Operation, nanoseconds
-from splitbrain.harness.test import Environment, Package
+from splitbrain.harness.generator import Operation
+from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds import InjectionError, Skew
 from splitbrain.harness.worlds.instants import VirtualTimeLoop
 from splitbrain.nemesis import effects, targets
-from splitbrain.nemesis.factory import build_package_of_kind
-from splitbrain.nemesis.schedule import CONSTANT, FaultTiming, UnknownTarget, schedule_faults
+from splitbrain.nemesis.factory import build_offer
+from splitbrain.nemesis.offers import CONSTANT, NemesisOptions, Offer, TargetList, UnknownTarget
 
 RATES = (0.85, 1.15)
 """The range of a clock's speed. It stays within what a leader's lease tolerates: half a heartbeat timeout."""
@@ -142,34 +141,30 @@ def _convert_skew_to_dict(skew: Skew) -> dict[str, float]:
     return {name: value for name, value in asdict(skew).items() if value or name in ("offset", "rate")}
 
 
-def build_clock_package(
-    nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
-) -> Package:
-    """Return the nemesis and schedule for clock faults."""
+def build_clock_offer(options: NemesisOptions, random: Random) -> Offer:
+    """Return the nemesis and targets for clock faults."""
+    capabilities = options.capabilities
     kinds = [kind for kind, capability in KINDS.items() if capability in capabilities]
     given = None
-    if timing.amount:
+    if options.amount:
         try:
-            given, kinds = Skew(timing.amount), ["jump"]
+            given, kinds = Skew(options.amount), ["jump"]
         except ValueError as error:
             raise UnknownTarget(f"by: the {error}") from None
     specifications: Sequence[Any] = [[target, kind] for kind in kinds for target in _TARGETS]
-    if "clock rate" in capabilities and not KINDS.keys() & set(timing.targets):
+    if "clock rate" in capabilities and not KINDS.keys() & set(options.words):
         specifications = _TARGETS
-    readings = [
-        Operation(CHECK_OFFSETS, time=nanoseconds(second)) for second in range(1, int(timing.time_limit))
-    ]
-    needs_offset = given or CONSTANT in timing.targets or not (kinds or "clock rate" in capabilities)
-    if CONSTANT not in timing.targets:
-        schedule = schedule_faults("clock", specifications or _TARGETS, timing, random)
-    elif len(timing.targets) == 1:
-        schedule = [Operation("start-clock", CONSTANT, time=0)]
+    reading = CHECK_OFFSETS if "clock reading" in capabilities else ""
+    needs_offset = given or CONSTANT in options.words or not (kinds or "clock rate" in capabilities)
+    if CONSTANT not in options.words:
+        offered = TargetList("clock", options.select(specifications or _TARGETS), reading=reading)
+    elif len(options.words) == 1:
+        offered = TargetList("clock", [CONSTANT], form="constant", reading=reading)
     else:
         raise UnknownTarget(f"{CONSTANT} sets all clocks apart all the time: name no other target")
-    return build_package_of_kind(
-        name="clock",
+    return build_offer(
+        offered,
         capabilities=frozenset({"clock offset"} if needs_offset else ()),
         nemesis=ClockNemesis(given),
-        generator=gen.any_of(schedule, readings) if "clock reading" in capabilities else schedule,
         colour="#386cb0",
     )

@@ -19,14 +19,14 @@ from typing import Any
 from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.systems import try_fetch_leader
-from splitbrain.harness.test import Environment, Package
+from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds import Cluster, InjectionError, SetupError
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.durability import find_unreached_files
 from splitbrain.nemesis.effects import restart_nodes
-from splitbrain.nemesis.factory import build_package_of_kind
+from splitbrain.nemesis.factory import build_offer
 from splitbrain.nemesis.node_faults import collect_losses
-from splitbrain.nemesis.schedule import FaultTiming, schedule_faults
+from splitbrain.nemesis.offers import NemesisOptions, Offer, TargetList
 
 RECORDS = ("vote", "term", "entries", "snapshot")
 STEPS = ("written", "synced", "sent")
@@ -219,12 +219,10 @@ async def _draw_crash_plan(environment: Environment, requested: Any) -> dict[str
     return plan
 
 
-def build_crash_point_package(
-    nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
-) -> Package:
-    """Return the nemesis and schedule for crash points: power cuts at one step of writing a record.
+def build_crash_point_offer(options: NemesisOptions, random: Random) -> Offer:
+    """Return the nemesis and targets for crash points: power cuts at one step of writing a record.
 
-    Each fault draws a step from `STEPS`. If `capabilities` has the capability "crash point", it also draws a
+    Each fault draws a step from `STEPS`. If the world has the capability "crash point", it also draws a
     type of record from `RECORDS`. Otherwise any fsync triggers it.
     """
     specifications = [
@@ -240,17 +238,16 @@ def build_crash_point_package(
         for target in ("all", "majority")
     ]
     trap = "crash point"
-    if trap not in capabilities:
+    if trap not in options.capabilities:
         trap = "flush trap"
         specifications = [
             [target, step, "any"] for step in STEPS for target in ("majority", "all", "one", VOTERS, WRITERS)
         ]
         specifications += [[target, "written", "any"] for target in (VOTERS, VOTERS, WRITERS, WRITERS)]
-    return build_package_of_kind(
-        name="crash-point",
+    return build_offer(
+        TargetList("crash-point", options.select(specifications)),
         capabilities=frozenset({trap, "kill"}),
         nemesis=CrashPointNemesis(),
-        generator=schedule_faults("crash-point", specifications, timing, random),
         colour="#b2182b",
         label="crash point",
     )

@@ -36,14 +36,14 @@ from splitbrain.harness.faults.kinds import KINDS, FaultId, FaultKind
 from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.faults.survival import find_unknown_kind_error
 from splitbrain.harness.generator import Operation
-from splitbrain.harness.test import Environment, Package
+from splitbrain.harness.test import Environment
 from splitbrain.harness.test import Nemesis as FaultInjector
 from splitbrain.harness.worlds import Cluster
 from splitbrain.nemesis import effects
 from splitbrain.nemesis import targets as nodes_of
-from splitbrain.nemesis.factory import Factory, build_package_of_kind
-from splitbrain.nemesis.schedule import FaultTiming, schedule_faults
-from splitbrain.nemesis.simple import build_simple_package
+from splitbrain.nemesis.factory import Factory, build_offer
+from splitbrain.nemesis.offers import NemesisOptions, Offer, TargetList
+from splitbrain.nemesis.simple import build_simple_offer
 
 
 class Nemesis(ABC):
@@ -167,7 +167,7 @@ def load_user_nemesis_factory(name: str) -> Factory:
         if isinstance(found, FaultKind):
             if found.inject is None:
                 raise NemesisError(f"{name}: a FaultKind needs `inject`, the function that starts the fault")
-            return partial(_build_package_of_user_kind, replace(found, name=_choose_name(found.name)))
+            return partial(_build_offer_of_user_kind, replace(found, name=_choose_name(found.name)))
         own: Nemesis = registry.instantiate_class_by_name("nemesis", name, {}, Nemesis)
     except registry.UnknownName as error:
         raise NemesisError(str(error)) from error
@@ -175,18 +175,15 @@ def load_user_nemesis_factory(name: str) -> Factory:
         raise NemesisError(f"{name}: acts_like: {mistake}")
     kind = _choose_name(re.sub(r"(?<=[a-z0-9])(?=[A-Z])", "-", name.rpartition(":")[2]).lower())
 
-    def build_package(
-        nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
-    ) -> Package:
-        return build_package_of_kind(
-            name=kind,
+    def build(options: NemesisOptions, random: Random) -> Offer:
+        return build_offer(
+            TargetList(kind, options.select(list(own.targets))),
             capabilities=frozenset(own.needs),
             nemesis=_UserNemesisAdapter(own, kind),
-            generator=schedule_faults(kind, list(own.targets), timing, random),
             colour="#525252",
         )
 
-    return build_package
+    return build
 
 
 def _choose_name(wanted: str) -> str:
@@ -194,8 +191,8 @@ def _choose_name(wanted: str) -> str:
     return f"own-{wanted}" if wanted in KINDS else wanted
 
 
-def _build_package_of_user_kind(
-    kind: FaultKind, nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
-) -> Package:
-    package = build_simple_package(kind, nodes, timing, random, capabilities)
-    return replace(package, nemesis=_UserKindAdapter(package.nemesis, kind), safety_only=kind.safety_only)
+def _build_offer_of_user_kind(kind: FaultKind, options: NemesisOptions, random: Random) -> Offer:
+    offer = build_simple_offer(kind, options, random)
+    return offer.with_package(
+        nemesis=_UserKindAdapter(offer.package.nemesis, kind), safety_only=kind.safety_only
+    )

@@ -3,19 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
 from random import Random
 from typing import Any
 
 from splitbrain.harness.active_faults import Effect
 from splitbrain.harness.faults.kinds import FaultId
 from splitbrain.harness.generator import Operation
-from splitbrain.harness.test import Environment, Package
+from splitbrain.harness.test import Environment
 from splitbrain.nemesis import effects, targets
 from splitbrain.nemesis.effects import restart_nodes
-from splitbrain.nemesis.factory import build_package_of_kind
+from splitbrain.nemesis.factory import build_offer
 from splitbrain.nemesis.grudges import compute_majority_size
-from splitbrain.nemesis.schedule import CONSTANT, LEADER, FaultTiming, UnknownTarget, schedule_faults
+from splitbrain.nemesis.offers import CONSTANT, LEADER, NemesisOptions, Offer, TargetList, UnknownTarget
 
 CONDITIONS = ("full", "failing", "rotten", "misdirected", "read-only")
 """The conditions of a broken disk."""
@@ -93,56 +92,47 @@ class DiskNemesis:
         return [node for node in nodes if node in damaged_nodes]
 
 
-def build_broken_disk_package(
-    nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
-) -> Package:
-    """Return the nemesis and schedule for disks that fill up, fail, become read-only or corrupt data.
+def build_broken_disk_offer(options: NemesisOptions, random: Random) -> Offer:
+    """Return the nemesis and targets for disks that fill up, fail, become read-only or corrupt data.
 
     Under these faults a node may stop serving, but must not serve wrong data. Only a full disk may affect a
     majority or all nodes, because it destroys no data.
     """
-    conditions = [one for one in CONDITIONS if one in timing.targets] or CONDITIONS
-    possible = [condition for condition in conditions if f"{condition} disk" in capabilities] or conditions[
-        :1
-    ]
+    conditions = [one for one in CONDITIONS if one in options.words] or CONDITIONS
+    possible = [one for one in conditions if f"{one} disk" in options.capabilities] or conditions[:1]
     specifications = [
         [target, condition]
         for condition in possible
         for target in targets.filter_targets_by_cluster_size(
-            nodes, "one", "minority", *(("majority", "all") if condition == "full" else ())
+            options.node_count, "one", "minority", *(("majority", "all") if condition == "full" else ())
         )
     ]
-    # This draw is not used, but the schedule of a seed depends on it.
-    build_slow_disk_package(nodes, replace(timing, targets=()), random, capabilities)
-    package = build_package_of_kind(
-        name="disk",
+    slow = build_slow_disk_offer(options.with_words(), random)
+    offer = build_offer(
+        TargetList("disk", options.select(specifications), drawn_after=slow.targets),
         capabilities=frozenset(f"{condition} disk" for condition in possible),
         nemesis=DiskNemesis(),
-        generator=schedule_faults("disk", specifications, timing, random),
         colour="#666666",
         survived_as="broken-disk",
     )
-    return replace(package, name="broken-disk", wants=frozenset(f"{one} disk" for one in conditions))
+    return offer.with_package(name="broken-disk", wants=frozenset(f"{one} disk" for one in conditions))
 
 
-def build_slow_disk_package(
-    nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
-) -> Package:
-    """Return the nemesis and schedule for slow or stalled disks."""
+def build_slow_disk_offer(options: NemesisOptions, random: Random) -> Offer:
+    """Return the nemesis and targets for slow or stalled disks."""
     condition, victims = "slow", ["one", "majority", "all"]
-    if STALLED in timing.targets:
+    if STALLED in options.words:
         condition, victims = STALLED, [LEADER, LEADER, "one"]
-        timing = replace(timing, targets=tuple(one for one in timing.targets if one != STALLED))
-    if CONSTANT not in timing.targets:
-        schedule = schedule_faults("disk", [[victim, condition] for victim in victims], timing, random)
-    elif condition == "slow" and len(timing.targets) == 1:
-        schedule = [Operation("start-disk", ["all", condition], time=0)]
+        options = options.with_words(*(one for one in options.words if one != STALLED))
+    if CONSTANT not in options.words:
+        offered = TargetList("disk", options.select([[victim, condition] for victim in victims]))
+    elif condition == "slow" and len(options.words) == 1:
+        offered = TargetList("disk", [["all", condition]], form="constant")
     else:
         raise UnknownTarget(f"{CONSTANT} slows all disks all the time: name no other target")
-    return build_package_of_kind(
-        name="disk",
+    return build_offer(
+        offered,
         capabilities=frozenset({f"{condition} disk"}),
         nemesis=DiskNemesis(),
-        generator=schedule,
         colour="#666666",
     )

@@ -1,4 +1,4 @@
-"""The signature of a function that builds a nemesis with its schedule, and the error for when it cannot."""
+"""The signature of a function that builds a nemesis with its targets, and a helper for such functions."""
 
 from __future__ import annotations
 
@@ -6,35 +6,37 @@ from collections.abc import Callable
 from random import Random
 from typing import Any
 
-from splitbrain.harness.generator import Operation, Source
+from splitbrain.harness.generator import EXHAUSTED, Operation
 from splitbrain.harness.test import Environment, FaultChartStyle, Nemesis, Package
-from splitbrain.nemesis.schedule import FaultTiming
+from splitbrain.nemesis.offers import NemesisOptions, Offer, TargetList
 from splitbrain.nemesis.targets import spare_nodes
 
-Factory = Callable[[int, FaultTiming, Random, frozenset[str]], Package]
-"""Builds a package from the node count, the timing, its own random stream and the world's capabilities.
+Factory = Callable[[NemesisOptions, Random], Offer]
+"""Builds a nemesis from its options and its own random stream. Raises UnknownTarget.
 
 If the world can do none of its faults, the package's `capabilities` say what is missing.
 """
 
 
-def build_package_of_kind(
+def build_offer(
+    targets: TargetList,
     *,
-    name: str,
     capabilities: frozenset[str],
     nemesis: Nemesis,
-    generator: Source,
     colour: str,
     label: str = "",
     survived_as: str = "",
-) -> Package:
-    """Return the package of a nemesis whose operations are `start-<name>` and `stop-<name>`.
+    fit_to_faults: Callable[[float], None] | None = None,
+) -> Offer:
+    """Return the offer of a nemesis whose operations are `start-<name>` and `stop-<name>`.
 
-    `survived_as` is the kind that a node must declare in `survives`, if that is not `name`.
+    `survived_as` is the kind that a node must declare in `survives`, if that is not the targets' name.
     """
+    name = targets.name
     mark = FaultChartStyle(label or name, frozenset({f"start-{name}"}), frozenset({f"stop-{name}"}), colour)
     sparing = _SparingNemesis(nemesis, survived_as or name)
-    return Package(name, capabilities, sparing, generator, Operation(f"stop-{name}"), (mark,))
+    package = Package(name, capabilities, sparing, EXHAUSTED, Operation(f"stop-{name}"), (mark,))
+    return Offer(package, targets, fit_to_faults)
 
 
 class _SparingNemesis:

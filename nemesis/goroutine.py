@@ -11,7 +11,6 @@ import asyncio
 import re
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
 from random import Random
 from typing import Any
 
@@ -21,13 +20,13 @@ from splitbrain.harness.faults.kinds import GOROUTINE
 from splitbrain.harness.faults.places import note_places
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.support.durations import convert_to_seconds
-from splitbrain.harness.test import Environment, Package
+from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds import InjectionError, make_unsupported_error
 from splitbrain.harness.worlds.capabilities import GOROUTINE_HOLD
 from splitbrain.harness.worlds.cluster import GoroutineHoldingCluster
 from splitbrain.nemesis import targets
-from splitbrain.nemesis.factory import build_package_of_kind
-from splitbrain.nemesis.schedule import FaultTiming, UnknownTarget, schedule_faults
+from splitbrain.nemesis.factory import build_offer
+from splitbrain.nemesis.offers import NemesisOptions, Offer, TargetList, UnknownTarget
 from splitbrain.nemesis.values import HELD_FUNCTIONS_MAX, GoroutineFaultValue
 
 _HOLD_SECONDS = (0.005, 0.02, 0.02, 0.08, 0.08, 0.5)
@@ -134,19 +133,17 @@ class GoroutineNemesis:
         return {"fired": fired, "missed": [node for node in victims if node not in fired]}
 
 
-def build_goroutine_package(
-    nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
-) -> Package:
-    """Return the nemesis and schedule for holds of goroutines.
+def build_goroutine_offer(options: NemesisOptions, random: Random) -> Offer:
+    """Return the nemesis and targets for holds of goroutines.
 
-    Each of `timing.targets` is a victim ("leader"), a function ("WAL.Save") or the length of a hold ("80ms").
+    Each of `options.words` is a victim ("leader"), a function ("WAL.Save") or the length of a hold ("80ms").
     Raises UnknownTarget for any other word.
     """
-    roles = targets.filter_targets_by_cluster_size(nodes, *targets.PROCESS_TARGETS)
+    roles = targets.filter_targets_by_cluster_size(options.node_count, *targets.PROCESS_TARGETS)
     victims, holds = [], []
-    functions = timing.place.split("|") if timing.place else []
-    for word in (word for item in timing.targets for word in item.split(":")):
-        if word in roles or word in timing.nodes:
+    functions = options.place.split("|") if options.place else []
+    for word in (word for item in options.words for word in item.split(":")):
+        if word in roles or word in options.nodes:
             victims.append(word)
         elif seconds := convert_to_seconds(word):
             holds.append(seconds)
@@ -157,10 +154,9 @@ def build_goroutine_package(
                 f"no target {word!r}; there are {', '.join(roles)}, a function such as main.apply or "
                 "Log.Save, and a hold's length such as 80ms"
             )
-    return build_package_of_kind(
-        name=GOROUTINE.name,
+    return build_offer(
+        TargetList(GOROUTINE.name, options.with_words(*victims).select(roles)),
         capabilities=frozenset({GOROUTINE_HOLD}),
         nemesis=GoroutineNemesis(functions, holds or _HOLD_SECONDS),
-        generator=schedule_faults(GOROUTINE.name, roles, replace(timing, targets=tuple(victims)), random),
         colour="#35978f",
     )

@@ -15,10 +15,10 @@ from splitbrain.harness.errors import get_code_and_status
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.systems.abilities import RoutesMaintenance
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.test import Environment, Package
+from splitbrain.harness.test import Environment
 from splitbrain.nemesis import targets
-from splitbrain.nemesis.factory import build_package_of_kind
-from splitbrain.nemesis.schedule import FaultTiming, schedule_faults
+from splitbrain.nemesis.factory import build_offer
+from splitbrain.nemesis.offers import NemesisOptions, Offer, TargetList
 
 OPERATION = "operation: "
 """The prefix that turns the name of an adapter's operation into a capability."""
@@ -130,18 +130,15 @@ def _list_operations(capabilities: frozenset[str]) -> list[str]:
     return sorted(one.removeprefix(OPERATION) for one in capabilities if one.startswith(OPERATION))
 
 
-def build_maintenance_package(
-    nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
-) -> Package:
-    """Return the nemesis and schedule for the maintenance operations that the system's adapter offers."""
-    works = _list_operations(capabilities)
-    if timing.alone and not timing.targets:  # no other fault makes a server fail
-        works = _list_operations(remove_shrinking_operations(capabilities)) or works
+def build_maintenance_offer(options: NemesisOptions, random: Random) -> Offer:
+    """Return the nemesis and targets for the maintenance operations that the system's adapter offers."""
+    works = _list_operations(options.capabilities)
+    if options.is_alone and not options.words:  # no other fault makes a server fail
+        works = _list_operations(remove_shrinking_operations(options.capabilities)) or works
     specifications = [[target, work] for work in works for target in ("leader", "one", "all")]
-    return build_package_of_kind(
-        name="maintenance",
+    return build_offer(
+        TargetList("maintenance", options.select(specifications) if works else []),
         capabilities=frozenset({"operations"}),
-        nemesis=MaintenanceNemesis(background=not timing.alone),
-        generator=schedule_faults("maintenance", specifications, timing, random) if works else [],
+        nemesis=MaintenanceNemesis(background=not options.is_alone),
         colour="#8073ac",
     )

@@ -35,11 +35,11 @@ from splitbrain.harness.faults.kinds.record import SUBSTITUTE
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.systems import Reconfigurable
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.test import Environment, Package
+from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds import InjectionError
 from splitbrain.nemesis import effects, resizing, targets
-from splitbrain.nemesis.factory import build_package_of_kind
-from splitbrain.nemesis.schedule import FaultTiming, UnknownTarget, schedule_faults, select_targets
+from splitbrain.nemesis.factory import build_offer
+from splitbrain.nemesis.offers import NemesisOptions, Offer, TargetList, UnknownTarget, select_targets
 
 CHANGES = ("replace", "restart", "hand-over", "rename", "move", "clone")
 ONLY_BY_NAME = {"replace-minority": "minority", "restart-minority": "minority", "leave": "leader"}
@@ -274,41 +274,38 @@ def list_membership_limits(system: object) -> set[str]:
     return {NO_HAND_OVER} if is_limited else set()
 
 
-def build_membership_package(
-    nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
-) -> Package:
-    """Return the nemesis and schedule for membership changes."""
+def build_membership_offer(options: NemesisOptions, random: Random) -> Offer:
+    """Return the nemesis and targets for membership changes."""
+    nodes, capabilities = options.node_count, options.capabilities
     specifications = [["one", "replace"], ["leader", "replace"], ["all", "restart"]]
     if NO_HAND_OVER not in capabilities:
         specifications.append(["one", "hand-over"])
-    elif "hand-over" in timing.targets:
+    elif "hand-over" in options.words:
         raise UnknownTarget("the system cannot hand its leadership over; leave `hand-over` out")
     if "identity" in capabilities:
         specifications += [["one", "rename"], ["one", "move"]]
-        specifications += [[target, one] for one, target in ONLY_BY_NAME.items() if one in timing.targets]
-        if timing.alone:
+        specifications += [[target, one] for one, target in ONLY_BY_NAME.items() if one in options.words]
+        if options.is_alone:
             specifications.append(["leader", "clone"])
     if nodes < 3:
         specifications = [one for one in specifications if one[1] not in LOSES_A_DISK | OF_TWO]
-    named, always = timing.targets, ["leader", "replace"]
-    if resizes := resizing.list_specifications(named, timing.nodes):
+    named, always = options.words, ["leader", "replace"]
+    if resizes := resizing.list_specifications(named, options.nodes):
         # A target that is named beside these changes is theirs, and selects no other change.
         others = [word for word in named if word not in RESIZES and not any(word in one for one in resizes)]
         specifications = [*resizes, *(select_targets(specifications, others) if others else ())]
-        timing, always = replace(timing, targets=(), narrows=False), resizes[0]
-    schedule = schedule_faults("membership", specifications, timing, random, always)
-    if RESIZES.issubset(named):
-        schedule = resizing.alternate(schedule)
+        options = replace(options, words=(), narrows=False)
+        always = resizes[0]
+    reorder = resizing.alternate if RESIZES.issubset(named) else None
+    offered = TargetList("membership", options.select(specifications), always, reorder=reorder)
     several = [one for one in specifications if one[0] == "minority"]
-    if several and not timing.alone:
+    if several and not options.is_alone:
         # Once other faults have begun, the cluster is seldom complete enough to spare a minority. An even
         # cluster gets the absence, because removing its dead servers would shrink its quorum.
-        first = Operation("start-membership", several[0 if nodes % 2 else -1], time=0)
-        schedule = [first, Operation("stop-membership", time=0), *schedule]
-    return build_package_of_kind(
-        name="membership",
+        offered = replace(offered, opening=several[0 if nodes % 2 else -1])
+    return build_offer(
+        offered,
         capabilities=frozenset({"membership"}),
         nemesis=MembershipNemesis(named, nodes),
-        generator=schedule,
         colour="#17becf",
     )

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import replace
 from functools import partial
 from itertools import permutations
 from random import Random
@@ -22,20 +21,20 @@ from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.faults.kinds import FaultId
 from splitbrain.harness.faults.kinds.links import SHAPED
 from splitbrain.harness.faults.shape import CLIENT_END
-from splitbrain.harness.generator import Operation, nanoseconds
-from splitbrain.harness.test import Environment, Package
+from splitbrain.harness.generator import Operation
+from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds import InjectionError, Link, Shape
 from splitbrain.harness.worlds.cluster import ClientTrackingCluster, ShapedPacketCountingCluster
 from splitbrain.nemesis import effects, targets, values
-from splitbrain.nemesis.factory import build_package_of_kind
+from splitbrain.nemesis.factory import build_offer
 from splitbrain.nemesis.link_parameters import parse_link_parameters
 from splitbrain.nemesis.messages import LinkMessageHolder
-from splitbrain.nemesis.schedule import (
-    LEAD_IN,
+from splitbrain.nemesis.offers import (
     SEVERAL_DATACENTERS,
-    FaultTiming,
+    NemesisOptions,
+    Offer,
+    TargetList,
     UnknownTarget,
-    schedule_faults,
     select_targets,
 )
 
@@ -233,15 +232,14 @@ async def _resolve_links(environment: Environment, specification: Any) -> tuple[
     return [(sender, receiver) for sender, receiver in specification], {}
 
 
-def build_network_package(
-    nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
-) -> Package:
-    """Return the nemesis and schedule for network faults.
+def build_network_offer(options: NemesisOptions, random: Random) -> Offer:
+    """Return the nemesis and targets for network faults.
 
-    If `timing.short_reigns` is set, other nemeses depose each leader soon after its election. The only
+    In a run with short reigns, other nemeses depose each leader soon after its election. The only
     network fault is then a constant delay, so that a leader still has unfinished work when it is deposed. The
     delay is the same on all links, which keeps a failing scenario simple to shrink.
     """
+    capabilities = options.capabilities
     mixtures = [
         {"links": "all", "lost": 0.05, "late": 0.1, "twice": 0.02},
         {"links": "half", "lost": 0.3, "late": 0.2, "delay_ms_max": 300.0},
@@ -250,26 +248,27 @@ def build_network_package(
         *([SLOW_WAN] if SEVERAL_DATACENTERS in capabilities else []),
     ]
     kinds = [{"target": name, **specification} for name, specification in KINDS.items()]
-    kinds += [_parse_network_fault_spec(name) for name in timing.targets if "=" in name]
+    kinds += [_parse_network_fault_spec(name) for name in options.words if "=" in name]
     # The simulator draws only the mixtures, so that its seeds keep their meaning.
-    everything = [*mixtures, *(kinds if timing.targets or "jitter" in capabilities else [])]
-    offered = select_targets(everything, timing.targets)
+    everything = [*mixtures, *(kinds if options.words or "jitter" in capabilities else [])]
+    offered = select_targets(everything, options.words)
     possible = [
         kept
         for specification in offered
         if (kept := _remove_unsupported_effects(specification, capabilities))
     ]
-    return build_package_of_kind(
-        name="network",
+    return build_offer(
+        TargetList(
+            "network",
+            options.with_words().select(possible or offered),
+            beside_short_reigns=SLOW_LINKS if "delay" in capabilities else None,
+        ),
         capabilities=frozenset()
         if possible
         else frozenset[str]().union(
             *(values.find_required_capabilities(specification) for specification in offered)
         ),
         nemesis=NetworkNemesis(),
-        generator=Operation("start-network", SLOW_LINKS, time=nanoseconds(LEAD_IN / 2))
-        if timing.short_reigns and "delay" in capabilities
-        else schedule_faults("network", possible or offered, replace(timing, targets=()), random),
         colour="#1b9e77",
     )
 

@@ -2,24 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import replace
 from random import Random
 from typing import Any
 
-from splitbrain.harness.generator import Operation, nanoseconds
+from splitbrain.harness.generator import Operation
 from splitbrain.harness.systems import Options
-from splitbrain.harness.test import Environment, Package
+from splitbrain.harness.test import Environment
 from splitbrain.nemesis import effects, grudges, targets
-from splitbrain.nemesis.factory import build_package_of_kind
+from splitbrain.nemesis.factory import build_offer
 from splitbrain.nemesis.grudges import Grudge
-from splitbrain.nemesis.schedule import (
-    SEVERAL_DATACENTERS,
-    FaultTiming,
-    schedule_faults,
-    schedule_faults_on_new_leaders,
-)
-from splitbrain.nemesis.sequences import is_fault_sequence_selected, schedule_fault_sequence
+from splitbrain.nemesis.offers import SEVERAL_DATACENTERS, NemesisOptions, Offer, TargetList
+from splitbrain.nemesis.sequences import find_sequence
 
 SUCCESSION = "succession"
 
@@ -51,11 +46,6 @@ The new majority consists of the nodes that were cut off first, and as few other
 servers that is one other node. It alone has the entries that were committed meanwhile, so it must become the
 leader.
 """
-
-_REIGN_SECONDS = 2.5
-"""The minimum length of each half of a succession: an election and some writes."""
-_REIGN = 5 / 8
-"""The same minimum, as a share of `System.get_fault_duration_seconds`."""
 
 
 class PartitionNemesis:
@@ -171,54 +161,30 @@ async def _draw_grudge(
     return grudges.complete_grudge(sides), note
 
 
-def build_partition_package(
-    nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
-) -> Package:
-    """Return the nemesis and schedule for network partitions, with every kind of partition that is possible
+def build_partition_offer(options: NemesisOptions, random: Random) -> Offer:
+    """Return the nemesis and targets for network partitions, with every kind of partition that is possible
     with this many nodes."""
-    nodes = max(nodes, 2)  # a single node has no links, which the caller reports
+    nodes = max(options.node_count, 2)  # a single node has no links, which the caller reports
     possible = [
         target
-        for target in [*TARGETS, *(cut for cut in LEADER_CUTS if cut in timing.targets)]
+        for target in [*TARGETS, *(cut for cut in LEADER_CUTS if cut in options.words)]
         if nodes >= _LEAST_NODES.get(target, 2)
-        and (SEVERAL_DATACENTERS in capabilities or not target.startswith(targets.DATACENTER))
+        and (SEVERAL_DATACENTERS in options.capabilities or not target.startswith(targets.DATACENTER))
     ]
     always = next(one for one in (targets.DATACENTER, SUCCESSION, "leader") if one in possible)
-    reign = max(_REIGN_SECONDS, _REIGN * timing.fault_seconds)
-    if is_fault_sequence_selected(timing):
-        schedule = schedule_fault_sequence("partition", nodes, timing, random)
-    elif timing.short_reigns:
-        schedule = schedule_faults_on_new_leaders("partition", timing, random)
-    else:
-        schedule = _add_partitions_of_next_leader(
-            schedule_faults("partition", possible, timing, random, always, 2 * reign), reign
-        )
-    return build_package_of_kind(
-        name="partition",
+    offered = find_sequence("partition", options) or TargetList(
+        "partition",
+        options.select(possible),
+        always,
+        second_steps={SUCCESSION: SUCCESSOR},
+        on_new_leaders="moves",
+    )
+    return build_offer(
+        offered,
         capabilities=frozenset({"cut"}),
         nemesis=PartitionNemesis(),
-        generator=schedule,
         colour="#d62728",
     )
-
-
-def _add_partitions_of_next_leader(schedule: Sequence[Operation], leader_seconds: float) -> list[Operation]:
-    """Return the schedule with a second partition added halfway through each fault whose target is
-    `succession`.
-
-    The first partition isolates the leader, and the second isolates its successor. `leader_seconds` is the
-    number of seconds that each of the two needs, so a fault that is shorter than twice `leader_seconds` gets
-    no second partition.
-    """
-    found: list[Operation] = []
-    for start, stop in zip(schedule[::2], schedule[1::2], strict=True):
-        assert start.time is not None
-        assert stop.time is not None
-        found.append(start)
-        if start.value == SUCCESSION and stop.time - start.time >= nanoseconds(2 * leader_seconds):
-            found.append(Operation("start-partition", SUCCESSOR, time=(start.time + stop.time) // 2))
-        found.append(stop)
-    return found
 
 
 _LEAST_NODES = {SUCCESSION: 3, "minority": 3, "majorities-ring": 3, "bridge": 3, "leader-partial": 3}

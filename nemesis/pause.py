@@ -14,16 +14,15 @@ from typing import Any
 from splitbrain.harness.active_faults import Effect
 from splitbrain.harness.faults.kinds import FaultId
 from splitbrain.harness.generator import Operation
-from splitbrain.harness.test import Environment, Package
+from splitbrain.harness.test import Environment
 from splitbrain.nemesis import effects, targets
-from splitbrain.nemesis.factory import build_package_of_kind
+from splitbrain.nemesis.factory import build_offer
 from splitbrain.nemesis.messages import LinkMessageHolder
-from splitbrain.nemesis.schedule import LEADER, FaultTiming, schedule_faults
+from splitbrain.nemesis.offers import LEADER, NemesisOptions, Offer, TargetList
 from splitbrain.nemesis.sequences import (
     LATEST,
     SUCCESSOR,
-    is_fault_sequence_selected,
-    schedule_fault_sequence,
+    find_sequence,
 )
 from splitbrain.nemesis.simple import list_targets_for_kill_or_pause
 
@@ -122,22 +121,17 @@ def _parse_target(value: Any) -> tuple[Any, bool]:
     return (value.removeprefix(HELD), True) if value in HELD_TARGETS else (value, False)
 
 
-def build_pause_package(
-    nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
-) -> Package:
-    """Return the nemesis and schedule for pauses."""
+def build_pause_offer(options: NemesisOptions, random: Random) -> Offer:
+    """Return the nemesis and targets for pauses."""
     # Holds are drawn only on request, so that seeds keep their meaning in every world.
     offered = [
-        *list_targets_for_kill_or_pause(nodes, capabilities),
-        *(HELD_TARGETS if timing.targets else ()),
+        *list_targets_for_kill_or_pause(options.node_count, options.capabilities),
+        *(HELD_TARGETS if options.words else ()),
     ]
-    is_holding = not set(timing.targets).isdisjoint(HELD_TARGETS)
-    return build_package_of_kind(
-        name="pause",
+    is_holding = not set(options.words).isdisjoint(HELD_TARGETS)
+    return build_offer(
+        find_sequence("pause", options) or TargetList("pause", options.select(offered)),
         capabilities=frozenset({"pause", "message order"} if is_holding else {"pause"}),
         nemesis=PauseNemesis(),
-        generator=schedule_fault_sequence("pause", nodes, timing, random)
-        if is_fault_sequence_selected(timing)
-        else schedule_faults("pause", offered, timing, random),
         colour="#e69f00",
     )

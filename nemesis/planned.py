@@ -23,12 +23,8 @@ from splitbrain.harness.faults.plan import (
 )
 from splitbrain.harness.faults.requests import CLIENT
 from splitbrain.harness.faults.shape import CLIENT_END
-from splitbrain.nemesis.schedule import (
-    CONSTANT,
-    LEAD_IN,
-    SEVERAL_DATACENTERS,
-    FaultTiming,
-)
+from splitbrain.nemesis.offers import CONSTANT, SEVERAL_DATACENTERS, NemesisOptions
+from splitbrain.nemesis.schedule import LEAD_IN, FaultTiming
 from splitbrain.nemesis.sequences import SEQUENCES, STRAGGLER
 
 USUAL_SECONDS = 5.0
@@ -67,12 +63,12 @@ def fit_plan_to_run(plan: FaultPlan, timing: FaultTiming, capabilities: frozense
     return structs.replace(plan, faults=tuple(faults))
 
 
-def list_suggested_targets(roles: Sequence[str], timing: FaultTiming) -> list[str]:
+def list_suggested_targets(roles: Sequence[str], run: FaultTiming | NemesisOptions) -> list[str]:
     """Return the roles that fit the system, and the nodes that `describe_services` does not name."""
-    services = _map_services_to_nodes(timing)
+    services = _map_services_to_nodes(run)
     return [
-        *(role for role in roles if timing.roles.has_majority or role not in _ROLES_AMONG_EQUALS),
-        *(node for node in timing.nodes if node not in services),
+        *(role for role in roles if run.roles.has_majority or role not in _ROLES_AMONG_EQUALS),
+        *(node for node in run.nodes if node not in services),
     ]
 
 
@@ -85,18 +81,18 @@ def describe_services(timing: FaultTiming) -> str:
     )
 
 
-def _map_services_to_nodes(timing: FaultTiming) -> dict[str, tuple[str, ...]]:
+def _map_services_to_nodes(run: FaultTiming | NemesisOptions) -> dict[str, tuple[str, ...]]:
     """Return the services that get faults. One of several equal nodes is no more than a node."""
     return {
         name: hosts
-        for name, hosts in timing.roles.services.items()
-        if hosts and hosts[0] in timing.nodes and (hosts[1:] or not timing.roles.has_majority)
+        for name, hosts in run.roles.services.items()
+        if hosts and hosts[0] in run.nodes and (hosts[1:] or not run.roles.has_majority)
     }
 
 
-def is_client_own_name(timing: FaultTiming) -> bool:
+def is_client_own_name(run: FaultTiming | NemesisOptions) -> bool:
     """Return whether the word `client` means the test's clients, because no node or service has that name."""
-    return CLIENT not in (*timing.nodes, *timing.roles.services)
+    return CLIENT not in (*run.nodes, *run.roles.services)
 
 
 def _list_named_victims(fault: PlannedFault, timing: FaultTiming) -> tuple[str, ...]:
@@ -149,17 +145,23 @@ def _replace_services_with_nodes(fault: PlannedFault, timing: FaultTiming) -> Pl
     )
 
 
-def compute_own_timing(plan: FaultPlan, fault: PlannedFault, timing: FaultTiming) -> FaultTiming:
-    """Return the timing for a fault's factory. An option has the run's. The others' victims come later."""
+def compute_own_options(fault: PlannedFault, options: NemesisOptions) -> NemesisOptions:
+    """Return the options for a fault's factory. Only an option's words name victims; a plan's come later."""
     if isinstance(fault, FaultOption):
-        return timing
+        return options.with_words(*fault.variants)
     kind = get_fault_kind(fault.kind)
     variants = tuple(dict(kind.variant_aliases).get(word, word) for word in fault.variants)
     if fault.all_victims and kind.aimed_variant:
         variants += (kind.aimed_variant,)
     if fault.trigger.at and fault.trigger.at.is_armed:
-        timing = replace(timing, place=fault.trigger.at.text)
-    timing = replace(timing, targets=variants, narrows=True, amount=fault.by)
+        options = replace(options, place=fault.trigger.at.text)
+    return replace(options, words=variants, narrows=True, amount=fault.by)
+
+
+def compute_own_timing(plan: FaultPlan, fault: PlannedFault, timing: FaultTiming) -> FaultTiming:
+    """Return the timing of a fault. An option has the run's."""
+    if isinstance(fault, FaultOption):
+        return timing
     if not is_exact(fault):
         duration = fault.duration or timing.duration
         return replace(timing, interval=fault.every or timing.interval, duration=duration)

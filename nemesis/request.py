@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from itertools import cycle
 from random import Random
@@ -26,21 +26,21 @@ from splitbrain.harness.faults.requests import ACTIONS, ALL_ACTIONS, CLIENT, ERR
 from splitbrain.harness.faults.survival import Survival
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.records.options import Roles
-from splitbrain.harness.test import Environment, Package
+from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds import Link, make_unsupported_error
 from splitbrain.harness.worlds.capabilities import CLIENT_LINKS, REQUEST_FAULTS
 from splitbrain.harness.worlds.cluster import CallWatchingCluster
 from splitbrain.harness.worlds.links.refusals import ERRORS
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.effects import restart_nodes
-from splitbrain.nemesis.factory import build_package_of_kind
+from splitbrain.nemesis.factory import build_offer
+from splitbrain.nemesis.offers import NemesisOptions, Offer, TargetList, UnknownTarget
 from splitbrain.nemesis.planned import is_client_own_name, list_suggested_targets
-from splitbrain.nemesis.schedule import FaultTiming, UnknownTarget, schedule_faults
 from splitbrain.nemesis.unblocking import unblock_clients
 from splitbrain.nemesis.values import RequestFaultValue
 
-_TURN_SECONDS = 3.0
-"""The default time from one fault to the next. No election has to fit in."""
+_ROUND_SECONDS = 3.0
+"""How long a fault takes to return all its errors, until the faults' length is known."""
 _RECENT_SECONDS = 2.0
 _POLL_SECONDS = 0.01
 
@@ -98,13 +98,17 @@ class RequestNemesis:
         actions: Sequence[str],
         places: Sequence[RequestPlace],
         errors: Sequence[str] = (),
-        round_seconds: float = _TURN_SECONDS,
+        round_seconds: float = _ROUND_SECONDS,
     ) -> None:
         self._errors, self._round_seconds = errors, round_seconds
         self._actions, self._places = cycle(actions), places
         self._turns, self._given_turns = _Turns(), _Turns()
         self._armed: _ArmedFault | None = None
         self._has_begun = False
+
+    def fit_to_faults(self, shortest_seconds: float) -> None:
+        """Let each fault have time for all errors."""
+        self._round_seconds = max(0.001, round(shortest_seconds, 3))
 
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
         cluster = environment.cluster
@@ -265,25 +269,16 @@ def _move_to_client(place: RequestPlace) -> RequestPlace:
     return place._replace(caller=CLIENT)
 
 
-def _compute_round_seconds(schedule: Sequence[Operation], timing: FaultTiming) -> float:
-    """Return the length of the shortest fault, so that each fault has time for all errors."""
-    times = [(operation.time or 0) / 1e9 for operation in schedule]
-    lengths = [stop - start for start, stop in zip(times[::2], times[1::2], strict=True)]
-    return max(0.001, round(min([*lengths, timing.duration or timing.time_limit]), 3))
+def build_request_offer(options: NemesisOptions, random: Random) -> Offer:
+    """Return the nemesis and targets for faults on single requests.
 
-
-def build_request_package(
-    nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
-) -> Package:
-    """Return the nemesis and schedule for faults on single requests.
-
-    Each of `timing.targets` is an action, an error, a victim, or `client` as the caller. Raises UnknownTarget
+    Each of `options.words` is an action, an error, a victim, or `client` as the caller. Raises UnknownTarget
     for any other word.
     """
-    roles = targets.filter_targets_by_cluster_size(nodes, *targets.PROCESS_TARGETS)
-    *names, _ = list_request_ends(timing.nodes, timing.roles)
-    words = [word for item in timing.targets for word in item.split(":")]
-    is_on_client = CLIENT in words and is_client_own_name(timing)
+    roles = targets.filter_targets_by_cluster_size(options.node_count, *targets.PROCESS_TARGETS)
+    *names, _ = list_request_ends(options.nodes, options.roles)
+    words = [word for item in options.words for word in item.split(":")]
+    is_on_client = CLIENT in words and is_client_own_name(options)
     words = [word for word in words if not (is_on_client and word == CLIENT)]
     errors = [word for word in words if word.upper() in ERRORS and word not in names]
     words = [word for word in words if word not in errors]
@@ -292,9 +287,9 @@ def build_request_package(
     for word in words:
         if word not in (*ALL_ACTIONS, *roles, *names):
             variants = map(str.lower, ERRORS) if ERROR in words else ALL_ACTIONS
-            known = [*variants, *list_suggested_targets(roles, timing)]
+            known = [*variants, *list_suggested_targets(roles, options)]
             raise UnknownTarget(f"no target {word!r}; there are {', '.join(known)}")
-    places = [RequestPlace.parse(text) for text in timing.place.split("|") if text]
+    places = [RequestPlace.parse(text) for text in options.place.split("|") if text]
     if not all(place.request for place in places):
         raise UnknownTarget("each `at` needs a request's name, or * for any")
     if is_on_client:
@@ -308,34 +303,33 @@ def build_request_package(
                 f"{end!r} is no node or service that gets faults; there are {', '.join(names)}, {CLIENT}"
             )
     victims = [
-        node for one in words if one not in ALL_ACTIONS for node in timing.roles.services.get(one, [one])
+        node for one in words if one not in ALL_ACTIONS for node in options.roles.services.get(one, [one])
     ]
-    own = replace(
-        timing,
-        targets=(*victims,) or ("all",),
-        period=timing.period if ERROR in words else _TURN_SECONDS,
-        fault_seconds=0.0,
-        long_fault_seconds=0.0,
+    offered = TargetList(
+        REQUEST.name,
+        options.with_words(*victims or ["all"]).select(roles),
+        outlasts_election=False,
+        is_frequent=ERROR not in words,
     )
     actions = [word for word in words if word in ALL_ACTIONS] or random.sample([*ACTIONS], len(ACTIONS))
-    may_kill = Survival(timing.roles.survives).list_survivors(
-        [node for node in victims if node in timing.nodes] or timing.nodes,
+    may_kill = Survival(options.roles.survives).list_survivors(
+        [node for node in victims if node in options.nodes] or options.nodes,
         REQUEST.name,
         {"action": KILL_CALLER},
     )
-    if is_on_client or (timing.nodes and not may_kill and KILL_CALLER not in words):
+    if is_on_client or (options.nodes and not may_kill and KILL_CALLER not in words):
         actions = [action for action in actions if action != KILL_CALLER]
-    schedule = schedule_faults(REQUEST.name, roles, own, random)
     needs = {REQUEST_FAULTS}
     # In a world without the clients' own links, `from client` still hits client libraries and programs.
-    if is_on_client or (has_client_caller and is_client_own_name(timing) and CLIENT_LINKS in capabilities):
+    if is_on_client or (
+        has_client_caller and is_client_own_name(options) and CLIENT_LINKS in options.capabilities
+    ):
         needs.add(CLIENT_LINKS)
-    return build_package_of_kind(
-        name=REQUEST.name,
+    nemesis = RequestNemesis(actions, places, [*map(str.upper, errors)])
+    return build_offer(
+        offered,
         capabilities=frozenset(needs),
-        nemesis=RequestNemesis(
-            actions, places, [*map(str.upper, errors)], _compute_round_seconds(schedule, timing)
-        ),
-        generator=schedule,
+        nemesis=nemesis,
+        fit_to_faults=nemesis.fit_to_faults,
         colour="#c51b7d",
     )

@@ -20,8 +20,6 @@ from itertools import cycle
 from random import Random
 from typing import Any
 
-from msgspec import structs
-
 from splitbrain.harness.faults.kinds.operators import ADD, REMOVE
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.spares import SPARES
@@ -199,9 +197,8 @@ def list_specifications(words: Sequence[str], nodes: Sequence[str]) -> list[list
     return [[target, ADD] for target in named if target in nodes] or [["one", ADD]]
 
 
-def alternate(schedule: Sequence[Operation]) -> list[Operation]:
-    """Return the schedule with its additions and removals in turn, beginning with an addition."""
-    starts = [one for one in schedule if one.value and one.value[1] in (ADD, REMOVE)]
-    removals = [one.value for one in starts if one.value[1] == REMOVE] or [["leader", REMOVE]]
-    values = cycle(value for removal in removals for value in (["one", ADD], removal))
-    return [structs.replace(one, value=next(values)) if one in starts else one for one in schedule]
+def alternate(changes: Sequence[Any]) -> list[Any]:
+    """Return the drawn changes with their additions and removals in turn, beginning with an addition."""
+    removals = [change for change in changes if change[1] == REMOVE] or [["leader", REMOVE]]
+    in_turn = cycle(change for removal in removals for change in (["one", ADD], removal))
+    return [next(in_turn) if change[1] in (ADD, REMOVE) else change for change in changes]

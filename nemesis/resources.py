@@ -21,13 +21,13 @@ from splitbrain.harness.faults.kinds import FaultId
 from splitbrain.harness.faults.kinds.limits import PROCESSOR_SHARE, SPARE_MEMORY_MB
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.records import node_files
-from splitbrain.harness.test import Environment, Package
+from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds import Cluster, ResourceLimits, SetupError
 from splitbrain.harness.worlds.node import accept_probe
 from splitbrain.nemesis import effects, targets
 from splitbrain.nemesis.effects import restart_nodes
-from splitbrain.nemesis.factory import Factory, build_package_of_kind
-from splitbrain.nemesis.schedule import FaultTiming, schedule_faults
+from splitbrain.nemesis.factory import Factory, build_offer
+from splitbrain.nemesis.offers import NemesisOptions, Offer, TargetList
 
 KINDS: Mapping[str, tuple[ResourceLimits, str]] = {
     "processor": (ResourceLimits(processor=PROCESSOR_SHARE), "#c51b7d"),
@@ -114,26 +114,19 @@ def _has_logged_resource_shortage(log: Path, since: int) -> bool:
         return _SHORTAGE_MESSAGE.search(file.read()) is not None
 
 
-def _make_package_factory(name: str) -> Factory:
+def _make_factory(name: str) -> Factory:
     limits, colour = KINDS[name]
 
-    def build_package(
-        nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
-    ) -> Package:
-        return build_package_of_kind(
-            name=name,
+    def build(options: NemesisOptions, random: Random) -> Offer:
+        victims = targets.filter_targets_by_cluster_size(options.node_count, "leader", "one", "minority")
+        return build_offer(
+            TargetList(name, options.select(victims)),
             capabilities=limits.required_capabilities,
             nemesis=ResourceLimitNemesis(name, limits),
-            generator=schedule_faults(
-                name,
-                targets.filter_targets_by_cluster_size(nodes, "leader", "one", "minority"),
-                timing,
-                random,
-            ),
             colour=colour,
         )
 
-    return build_package
+    return build
 
 
-processor, memory, descriptors = map(_make_package_factory, KINDS)
+processor, memory, descriptors = map(_make_factory, KINDS)

@@ -29,7 +29,7 @@ from splitbrain.nemesis.named_plans import (
     NamedPlan,
     Pick,
 )
-from splitbrain.nemesis.schedule import CONSTANT, LEADER
+from splitbrain.nemesis.offers import CONSTANT, LEADER
 from splitbrain.nemesis.sequences import SUCCESSIVE
 
 SLOW_FAILOVER_SECONDS = 10.0

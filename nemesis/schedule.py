@@ -1,4 +1,4 @@
-"""Draws the targets of faults, and the times of those that the run's cycle does not time.
+"""Draws the order of targets, and the times of the faults that the run's cycle does not time.
 
 The times depend only on the seed. They serve the simulator, `swarm`, `--interval` and `--fault-duration`.
 After a short lead-in, the run is divided into turns. Each turn has a fault and then a quiet period, of about
@@ -20,7 +20,7 @@ With short reigns, each leader is hit soon after its election, before it can fin
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from random import Random
 from typing import Any
@@ -33,20 +33,7 @@ from splitbrain.harness.generator import (
     to_generator,
 )
 from splitbrain.harness.records.options import Roles
-
-LEADER = "leader"
-NEXT_LEADER = "next-leader"
-CONSTANT = "constant"
-"""The target of `disk` and `clock` that lasts for the whole main phase, during every other fault."""
-
-SEVERAL_DATACENTERS = "datacenters"
-"""The capability of a run with several datacenters, which allows cuts between them and the loss of one."""
-
-BETWEEN = frozenset({"datacenter", "datacenter-one-way", "between"})
-"""The targets that need several datacenters."""
-
-_AMONG_EQUALS = ("leader", "succession", "minority", "majority", "majorities-ring", "bridge")
-"""The targets that mean nothing among unlike services, and are drawn for them only on request."""
+from splitbrain.nemesis.offers import LEADER, NEXT_LEADER
 
 LEAD_IN = 2.0
 """Seconds before the first fault, if the run is not too short for it."""
@@ -65,7 +52,7 @@ _LATEST_START, _LATEST_STOP = 0.15, 0.97
 
 @dataclass(frozen=True, slots=True)
 class FaultTiming:
-    """The settings for scheduling one kind of fault: its frequency, its duration and its targets."""
+    """The settings for scheduling one kind of fault: its frequency and its duration."""
 
     time_limit: float
     """Seconds of the main phase."""
@@ -82,31 +69,17 @@ class FaultTiming:
     """The user's length of a turn in seconds, however short. If 0, the other fields decide."""
     duration: float = 0.0
     """The user's mean length of a fault in seconds. If 0, the other fields decide."""
-    targets: tuple[str, ...] = ()
-    """The targets that the user has named. If empty, all targets are used."""
-    alone: bool = False
-    """Whether this is the run's only kind of fault."""
     turn: tuple[int, int] = (0, 1)
     """(number, kinds): this kind has every `kinds`-th turn, beginning with turn `number`."""
     nodes: tuple[str, ...] = ()
-    """The names of the cluster's nodes, which `targets` may have too."""
+    """The names of the cluster's nodes."""
     periods: tuple[tuple[float, float], ...] = ()
     """The exact start and stop of each fault, in seconds. If empty, they are drawn."""
-    narrows: bool = False
-    """Whether a fault matches as many of `targets` as it can, and not just any."""
-    place: str = ""
-    """For a fault that arms itself at a call or a function, the text of the plan's place, if it has one."""
-    amount: float | None = None
-    """The plan's `by`, if it has one."""
     roles: Roles = field(default_factory=Roles)
-    """The services of an application, whose names are targets too."""
+    """The services of an application."""
     is_cycled: bool = False
     """Whether the run's cycle decides when faults start. A schedule without the user's times then has each
     target once, at time 0."""
-
-
-class UnknownTarget(Exception):
-    """The error for a target name that a nemesis does not have. The message lists the valid targets."""
 
 
 def compute_min_seconds_per_fault(fault_seconds: float) -> float:
@@ -159,18 +132,8 @@ def schedule_faults(
     limit.
 
     The value of each start is one of `targets`. If `always` is among them, it is used at least once, and its
-    faults last at least `always_seconds` if there is time. Raises UnknownTarget if `timing.targets` names a
-    target that is not in `targets`.
+    faults last at least `always_seconds` if there is time.
     """
-    if "one" in targets:  # a node's own name is a target too
-        targets = [*targets, *(name for name in timing.targets if name in timing.nodes)]
-    targets = select_targets(targets, timing.targets)
-    if not timing.roles.has_majority:
-        unwanted = {*_AMONG_EQUALS}.difference(timing.targets)
-        targets = [one for one in targets if unwanted.isdisjoint(_list_target_names(one))] or targets
-    if timing.narrows:
-        matches = [len({*timing.targets}.intersection(_list_target_names(target))) for target in targets]
-        targets = [target for target, count in zip(targets, matches, strict=True) if count == max(matches)]
     if timing.periods:
         exact = zip(_draw_targets(targets, len(timing.periods), random, always), timing.periods, strict=True)
         return [operation for target, period in exact for operation in _build_fault(name, target, *period)]
@@ -215,30 +178,6 @@ def _build_fault(name: str, target: Any, start: float, stop: float) -> list[Oper
         Operation(f"start-{name}", target, time=nanoseconds(start)),
         Operation(f"stop-{name}", time=nanoseconds(stop)),
     ]
-
-
-def select_targets(targets: Sequence[Any], names: Sequence[str]) -> Sequence[Any]:
-    """Return the targets that the user has selected by `names`, or all targets if `names` is empty.
-
-    Raises UnknownTarget if a name matches no target.
-    """
-    by_name: dict[str, list[Any]] = {}
-    for target in targets:
-        for name in _list_target_names(target):
-            by_name.setdefault(name, []).append(target)
-    for name in names:
-        if name not in by_name:
-            needed = " (others need several datacenters: --datacenters=3)" * (name in BETWEEN)
-            raise UnknownTarget(f"no target {name!r}; there are {', '.join(by_name)}{needed}")
-    return [target for name in names for target in by_name[name]] or targets
-
-
-def _list_target_names(target: Any) -> Sequence[str]:
-    """Return the names by which `--nemesis` can select a target. For example, the target ["leader", "full"]
-    has the names "leader" and "full"."""
-    if isinstance(target, Mapping):
-        return [str(target.get("target", target["links"]))]
-    return [target] if isinstance(target, str) else [*dict.fromkeys(map(str, target))]
 
 
 def schedule_faults_on_new_leaders(

@@ -26,8 +26,14 @@ from splitbrain.nemesis.composition import (
 )
 from splitbrain.nemesis.disk import STALLED
 from splitbrain.nemesis.factory import Factory
-from splitbrain.nemesis.planned import compute_own_timing, describe_services, fit_plan_to_run
-from splitbrain.nemesis.schedule import FaultTiming, UnknownTarget
+from splitbrain.nemesis.offers import NemesisOptions, UnknownTarget
+from splitbrain.nemesis.planned import (
+    compute_own_options,
+    compute_own_timing,
+    describe_services,
+    fit_plan_to_run,
+)
+from splitbrain.nemesis.schedule import FaultTiming
 from splitbrain.nemesis.swarm import build_swarm_package
 
 _ENOUGH_NODES = 5
@@ -96,31 +102,30 @@ def build_package(
     plan = fit_plan_to_run(plan, timing, capabilities)
     is_plain = plan.has_only_options
     faults = _list_faults_in_heal_order(plan)
+    options = NemesisOptions(nodes, capabilities, nodes=timing.nodes, roles=timing.roles)
     taking_turns = [
         position
         for position, fault, factory in faults
         if nodes < _ENOUGH_NODES
         and timing.fault_seconds
         and _should_take_turns(fault)
-        and factory(nodes, timing, Random(0), capabilities).capabilities <= capabilities
+        and factory(options, Random(0)).package.capabilities <= capabilities
     ]
     turns = {position: (number, len(taking_turns)) for number, position in enumerate(taking_turns)}
 
-    def schedule(position: int, fault: PlannedFault, factory: Factory) -> tuple[FaultSource, Package]:
-        own = replace(
+    def get_capabilities(fault: PlannedFault) -> frozenset[str]:
+        return with_links if fault.hits_client_links else capabilities
+
+    def build_source(position: int, fault: PlannedFault, factory: Factory) -> FaultSource:
+        own_options = replace(options, capabilities=get_capabilities(fault), is_alone=len(faults) == 1)
+        own_timing = replace(
             timing,
-            targets=fault.variants,
-            alone=len(faults) == 1,
             short_reigns=timing.short_reigns and is_plain and not fault.variants,
             turn=turns.get(position, (0, 1)),
         )
-        own = compute_own_timing(plan, fault, own)
-
         stream = f"{seed}/nemesis/{fault.kind}" if is_plain else f"{seed}/fault/{position}"
-        usable = with_links if fault.hits_client_links else capabilities
-        source = FaultSource(position, fault, factory, nodes, own, usable, stream, is_plain)
         try:
-            return source, source.package
+            offer = factory(compute_own_options(fault, own_options), Random(stream))
         except UnknownTarget as error:
             is_victim = not isinstance(fault, FaultOption) and {*given.faults[position].victims} & {
                 *fault.variants
@@ -130,11 +135,15 @@ def build_package(
             )
             why += describe_services(timing)
             raise _blame(plan, position, "target" if is_victim else "variant", why) from error
+        return FaultSource(
+            position, fault, offer, compute_own_timing(plan, fault, own_timing), stream, is_plain
+        )
 
     chosen: list[FaultSource] = []
     in_part: dict[str, str] = {}
-    for one, package in starmap(schedule, faults):
-        kind, lacking = one.fault.kind, package.capabilities - one.capabilities
+    for one in starmap(build_source, faults):
+        kind, package = one.fault.kind, one.package
+        lacking = package.capabilities - get_capabilities(one.fault)
         if nodes < 2 and lacking & _LINK_CAPABILITIES and not one.fault.hits_client_links:
             skipped[kind] = "links need at least 2 nodes (--nodes)"
         elif lacking:

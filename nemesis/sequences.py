@@ -14,13 +14,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import count, cycle
 from random import Random
 
 from splitbrain.harness.faults.kinds import get_fault_kind
 from splitbrain.harness.generator import Operation, nanoseconds
-from splitbrain.nemesis.schedule import LEAD_IN, LEADER, FaultTiming, UnknownTarget
+from splitbrain.nemesis.offers import LEADER, NemesisOptions, TargetList, UnknownTarget
+from splitbrain.nemesis.schedule import LEAD_IN, FaultTiming
 
 ROLLING, RELAPSE, SUCCESSIVE = SEQUENCES = ("rolling", "relapse", "successive")
 STRAGGLER = "straggler"
@@ -47,24 +48,25 @@ _Step = tuple[str | None, float]
 """The target of a start, or None for a stop; and the seconds until the next step."""
 
 
-def is_fault_sequence_selected(timing: FaultTiming) -> bool:
-    """Return whether `timing.targets` names a sequence of faults, such as `rolling`.
+def find_sequence(kind: str, options: NemesisOptions) -> TargetList | None:
+    """Return the targets of the sequence that the options name, such as `rolling`, or None if they name none.
 
     Raises UnknownTarget if a sequence is combined with another target.
     """
-    named = [target for target in timing.targets if target in (*SEQUENCES, STRAGGLER)]
-    if named and len(set(timing.targets)) > 1:
+    named = [word for word in options.words if word in (*SEQUENCES, STRAGGLER)]
+    if not named:
+        return None
+    if len(set(options.words)) > 1:
         raise UnknownTarget(f"{named[0]} cannot be combined with other targets")
-    return bool(named)
+    prefix = POSITION + "#" * any(name.startswith(POSITION) for name in options.nodes)
+    positions = [f"{prefix}{number}" for number in range(1, options.node_count + 1)]
+    return TargetList(kind, positions, sequence=named[0])
 
 
-def schedule_fault_sequence(kind: str, nodes: int, timing: FaultTiming, random: Random) -> list[Operation]:
-    """Return the schedule for a sequence of faults, such as `rolling`, which hits each node in turn.
-
-    `timing.targets` names the sequence, and `kind` names the fault, such as "kill". The result has start and
-    stop operations up to the time limit.
-    """
-    steps = _FaultSequencePlanner(kind, nodes, timing, random)
+def schedule_fault_sequence(targets: TargetList, timing: FaultTiming, random: Random) -> list[Operation]:
+    """Return the start and stop operations of a sequence from `find_sequence`, up to the time limit."""
+    kind = targets.name
+    steps = _FaultSequencePlanner(kind, targets.values, timing, random)
     draw = {
         ROLLING: steps.draw_rolling_faults,
         RELAPSE: steps.draw_faults_during_recovery,
@@ -73,7 +75,7 @@ def schedule_fault_sequence(kind: str, nodes: int, timing: FaultTiming, random: 
     }
     at = min(LEAD_IN, timing.time_limit / 10)
     schedule = []
-    for target, seconds in draw[timing.targets[0]]():
+    for target, seconds in draw[targets.sequence]():
         if at >= timing.time_limit:
             break
         schedule.append(Operation(f"{'start' if target else 'stop'}-{kind}", target, time=nanoseconds(at)))
@@ -88,11 +90,10 @@ class _FaultSequencePlanner:
     step.
     """
 
-    def __init__(self, kind: str, nodes: int, timing: FaultTiming, random: Random) -> None:
+    def __init__(self, kind: str, positions: Sequence[str], timing: FaultTiming, random: Random) -> None:
         self._kind = kind
         self._random = random
-        prefix = POSITION + "#" * any(name.startswith(POSITION) for name in timing.nodes)
-        self._positions = [f"{prefix}{number}" for number in range(1, nodes + 1)]
+        self._positions = positions
         interval = timing.interval or 2 * (timing.duration or timing.fault_seconds) or timing.period
         self._duration = timing.duration or interval / 2
         self._quiet = interval - self._duration

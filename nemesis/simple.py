@@ -23,21 +23,16 @@ from splitbrain.harness.support.waiting import wait_until
 from splitbrain.harness.systems.addresses import explain_fixed_addresses
 from splitbrain.harness.systems.clients import Refused
 from splitbrain.harness.systems.support.streams import open_stream
-from splitbrain.harness.test import Environment, Package
+from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds import InjectionError
 from splitbrain.harness.worlds.cluster import ClusterWithSlowRestarts
 from splitbrain.harness.worlds.fast_loop import convert_real_to_loop_seconds
 from splitbrain.harness.worlds.instants import VirtualTimeLoop
 from splitbrain.nemesis import effects, targets
-from splitbrain.nemesis.factory import build_package_of_kind
+from splitbrain.nemesis.factory import build_offer
 from splitbrain.nemesis.node_faults import find_action
-from splitbrain.nemesis.schedule import (
-    SEVERAL_DATACENTERS,
-    FaultTiming,
-    schedule_faults,
-    schedule_faults_on_new_leaders,
-)
-from splitbrain.nemesis.sequences import is_fault_sequence_selected, schedule_fault_sequence
+from splitbrain.nemesis.offers import SEVERAL_DATACENTERS, NemesisOptions, Offer, TargetList
+from splitbrain.nemesis.sequences import find_sequence
 
 _RETURN_SECONDS = 20.0
 """The longest wait for a restarted node to listen. Another fault may keep it from starting up."""
@@ -157,37 +152,26 @@ async def _is_listening(environment: Environment, node: str) -> bool:
     return False
 
 
-def build_simple_package(
-    kind: FaultKind, nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
-) -> Package:
-    """Return the nemesis and schedule of a simple kind. With `kind` bound, this is a `Factory`."""
+def build_simple_offer(kind: FaultKind, options: NemesisOptions, random: Random) -> Offer:
+    """Return the nemesis and targets of a simple kind. With `kind` bound, this is a `Factory`."""
     needs = {*kind.needs}
-    if kind.is_graceful and "stop" in capabilities:  # some worlds can stop a node, but cannot kill it
+    if kind.is_graceful and "stop" in options.capabilities:  # some worlds can stop a node, but cannot kill it
         needs = needs - {"kill"} | {"stop"}
     if kind.cuts:
         needs.add("cut")
     if kind.pauses:
         needs.add("pause")
-    return build_package_of_kind(
-        name=kind.name,
+    victims = list_targets_for_kill_or_pause(options.node_count, options.capabilities)
+    offered = find_sequence(kind.name, options) or TargetList(
+        kind.name, options.select(victims), on_new_leaders="restarts"
+    )
+    return build_offer(
+        offered,
         capabilities=frozenset(needs),
         nemesis=SimpleNemesis(kind),
-        generator=schedule_kills(kind.name, nodes, timing, random, capabilities),
         colour=kind.colour,
         label=kind.noun if kind.name in kind.noun else "",  # the legend shows the name for --nemesis
     )
-
-
-def schedule_kills(
-    name: str, nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
-) -> list[Operation]:
-    """Return the schedule of start and stop operations for a fault that takes nodes down and restarts them,
-    such as "kill" or "power"."""
-    if is_fault_sequence_selected(timing):
-        return schedule_fault_sequence(name, nodes, timing, random)
-    if timing.short_reigns:
-        return schedule_faults_on_new_leaders(name, timing, random, starts_again=True)
-    return schedule_faults(name, list_targets_for_kill_or_pause(nodes, capabilities), timing, random)
 
 
 def list_targets_for_kill_or_pause(nodes: int, capabilities: frozenset[str]) -> list[str]:

@@ -18,7 +18,7 @@ from splitbrain.harness.test import Package
 from splitbrain.nemesis import crash_point, grudges
 from splitbrain.nemesis.catalogue import list_nemesis_factories
 from splitbrain.nemesis.composition import compose
-from splitbrain.nemesis.schedule import FaultTiming
+from splitbrain.nemesis.offers import NemesisOptions
 
 CAPABILITIES = frozenset({"cut", "delay", "pause", "crash point", "power", "kill"})
 """What a world needs for these faults. Only the simulator has all of it."""
@@ -34,8 +34,9 @@ def build_startup_package(schedule: Sequence[Operation]) -> Package:
     """Return the package that performs and heals the faults of `schedule`."""
     names = {parse_fault_name(operation.f) for operation in schedule}
     kinds, factories = [kind for kind in STARTUP_KINDS if kind.name in names], list_nemesis_factories()
-    # Only their nemeses are used, so the cluster's size and the timing do not matter.
-    packages = [factories[kind.name](3, FaultTiming(1.0), Random(0), CAPABILITIES) for kind in kinds]
+    # Only their nemeses are used, so the cluster's size does not matter.
+    options = NemesisOptions(3, CAPABILITIES)
+    packages = [factories[kind.name](options, Random(0)).package for kind in kinds]
     return replace(
         compose(packages, name="startup", skipped={}),
         generator=sorted(schedule, key=lambda operation: operation.time or 0),

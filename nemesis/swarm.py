@@ -24,7 +24,9 @@ from splitbrain.nemesis import maintenance, membership, sequences, startup
 from splitbrain.nemesis.builder import FaultSource, build_faults
 from splitbrain.nemesis.catalogue import list_nemesis_factories
 from splitbrain.nemesis.composition import describe_missing_capabilities
-from splitbrain.nemesis.disk import build_broken_disk_package
+from splitbrain.nemesis.disk import build_broken_disk_offer
+from splitbrain.nemesis.drawing import draw_schedule
+from splitbrain.nemesis.offers import NemesisOptions
 from splitbrain.nemesis.schedule import PERIODS, FaultTiming
 
 CHANCE = 0.45
@@ -57,8 +59,9 @@ def build_swarm_package(
     `forbidden` maps disabled capabilities to advice on how to enable them, which is used in messages.
     """
     random = Random(f"{seed}/swarm")
+    options = NemesisOptions(nodes, capabilities, nodes=timing.nodes, roles=timing.roles)
     lacking = {
-        name: factory(nodes, timing, Random(0), capabilities).capabilities - capabilities
+        name: factory(options, Random(0)).package.capabilities - capabilities
         for name, factory in list_nemesis_factories().items()
     }
     survival = Survival(timing.roles.survives)
@@ -80,7 +83,7 @@ def build_swarm_package(
     others = [name for name in factories if name not in LATER]
     drawn = [name for name in others if random.random() < CHANCE] or [random.choice(others or [*factories])]
     drawn += later
-    breakable = build_broken_disk_package(nodes, timing, Random(0), capabilities).capabilities <= capabilities
+    breakable = build_broken_disk_offer(options, Random(0)).package.capabilities <= capabilities
     beyond = (
         random.random() < BEYOND
         and breakable
@@ -89,7 +92,7 @@ def build_swarm_package(
     # A server that was just replaced may not vote yet: then the others are no majority.
     core = random.random() < CORE and not (beyond or changes) and "kill" in factories and nodes >= 3
     if beyond:
-        factories["disk"] = build_broken_disk_package
+        factories["disk"] = build_broken_disk_offer
         drawn.append("disk")
     if core:  # a majority of the nodes must be a quorum
         capabilities = maintenance.remove_shrinking_operations(capabilities)
@@ -98,16 +101,19 @@ def build_swarm_package(
     for name, factory in factories.items():
         stream = Random(f"{seed}/swarm/{name}/period") if name == "syscall" else random
         own = replace(timing, period=stream.choice(PERIODS))
+        words: tuple[str, ...] = ()
         if has_stages and (name == "membership" or not timing.short_reigns):
-            own = replace(own, targets=_draw_targets(name, nodes, capabilities, seed))
+            words = _draw_targets(name, nodes, capabilities, seed)
+        own_options = replace(options, capabilities=capabilities, words=words)
+        stream_name = f"{seed}/nemesis/{name}"
         if name in drawn:
-            fault = FaultOption(name, variants=own.targets)
-            stream_name = f"{seed}/nemesis/{name}"
-            parts.append(
-                FaultSource(len(parts), fault, factory, nodes, own, capabilities, stream_name, is_option=True)
-            )
+            fault = FaultOption(name, variants=words)
+            offer = factory(own_options, Random(stream_name))
+            parts.append(FaultSource(len(parts), fault, offer, own, stream_name, is_option=True))
         elif name == "kill" and core:
-            parts.append(factory(nodes, own, random, capabilities))
+            offer = factory(own_options, random)
+            draw_schedule(offer.targets, own, random)  # the later periods of a seed follow this draw
+            parts.append(offer.package)
     skipped = {
         name: describe_missing_capabilities(needed, forbidden)
         for name, needed in lacking.items()

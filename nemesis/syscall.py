@@ -25,10 +25,9 @@ import math
 import re
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
 from itertools import cycle, filterfalse, product
 from random import Random
-from typing import Any
+from typing import Any, Literal
 
 import msgspec
 
@@ -43,9 +42,9 @@ from splitbrain.harness.faults.file_calls import (
 )
 from splitbrain.harness.faults.kinds import SYSCALL, SYSCALL_ERROR, FaultKind
 from splitbrain.harness.faults.places import note_places
-from splitbrain.harness.generator import Operation, nanoseconds
+from splitbrain.harness.generator import Operation
 from splitbrain.harness.records.options import map_services
-from splitbrain.harness.test import Environment, Package
+from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds import (
     Exit,
     InjectionError,
@@ -56,8 +55,8 @@ from splitbrain.harness.worlds import (
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.crash_point import BOOT_SECONDS
 from splitbrain.nemesis.effects import restart_nodes
-from splitbrain.nemesis.factory import build_package_of_kind
-from splitbrain.nemesis.schedule import FaultTiming, UnknownTarget, schedule_faults
+from splitbrain.nemesis.factory import build_offer
+from splitbrain.nemesis.offers import NemesisOptions, Offer, TargetList, UnknownTarget
 from splitbrain.nemesis.values import SyscallFaultValue
 
 RUNNING, RECOVERY, CATCH_UP = PHASES = ("running", "recovery", "catch-up")
@@ -73,8 +72,6 @@ _PLACE = re.compile(rf"(?:({'|'.join(PHASES)}) )?({'|'.join(CAPABILITY_BY_CALL)}
 _ORDINAL_MAX = 100
 _SETUP_CALLS_MAX = 10
 """A call that each node has made more often than this before the first fault is part of its steady work."""
-_SHORT_FAULT_SECONDS = 1.5
-"""The least length of the faults into which a long one is split."""
 
 
 class SyscallNemesis:
@@ -85,18 +82,12 @@ class SyscallNemesis:
     needs its own instance.
     """
 
-    def __init__(
-        self, kind: FaultKind, calls: Sequence[Call], catch_up_seconds: float, places: Sequence[str] = ()
-    ) -> None:
-        """Create a nemesis whose faults each hit one of `calls`, such as "write" or "sync", chosen at random.
-
-        `catch_up_seconds` applies to faults in the phase "catch-up". The node is kept down for that long, so
-        that the fault hits while it fetches what it has missed.
-        """
+    def __init__(self, kind: FaultKind, calls: Sequence[Call], places: Sequence[str] = ()) -> None:
+        """Create a nemesis whose faults each hit one of `calls`, such as "write" or "sync", at random."""
         self.fs = frozenset({kind.start_operation_name, kind.stop_operation_name})
         self._kind = kind
         self._calls = calls
-        self._catch_up_seconds = catch_up_seconds
+        self._catch_up_seconds = 0.0
         self._places = cycle([_PLACE.findall(place)[0] for place in places])
         """The phase, call and file of each place that the plan names."""
         self._phase = RUNNING
@@ -108,6 +99,10 @@ class SyscallNemesis:
         self._ever_hit: set[str] = set()
         self._at_first_startup: Counter[tuple[Call, str]] | None = None
         """The start-up calls before the first fault. Many only create files, and a restart lacks them."""
+
+    def fit_to_faults(self, shortest_seconds: float) -> None:
+        """Keep a node down for half of a fault in the phase "catch-up", so that it has something to fetch."""
+        self._catch_up_seconds = round(shortest_seconds / 2, 3)
         self._before_first_fault: Counter[tuple[Call, str]] = Counter()
         """The other calls before the first fault. They include the creation of tables, streams or queues."""
         self._misses: Counter[tuple[Call, str, bool]] = Counter()
@@ -341,34 +336,28 @@ def _describe_plan(plan: SyscallFaultValue) -> str:
     return f"{plan.action} at {plan.call} {plan.ordinal} of {file}{restart}"
 
 
-def build_syscall_package(
-    nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
-) -> Package:
-    """Return the nemesis and schedule for faults that delay a system call, or kill the node during one."""
-    return _build_package(SYSCALL, ACTIONS, nodes, timing, random)
+def build_syscall_offer(options: NemesisOptions, random: Random) -> Offer:
+    """Return the nemesis and targets for faults that delay a system call, or kill the node during one."""
+    return _build_offer(SYSCALL, ACTIONS, options)
 
 
-def build_syscall_error_package(
-    nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
-) -> Package:
-    """Return the nemesis and schedule for system calls that fail. A node may exit, but must lose no data."""
-    return _build_package(SYSCALL_ERROR, ERROR_ACTIONS, nodes, timing, random)
+def build_syscall_error_offer(options: NemesisOptions, random: Random) -> Offer:
+    """Return the nemesis and targets for system calls that fail. A node may exit, but must lose no data."""
+    return _build_offer(SYSCALL_ERROR, ERROR_ACTIONS, options)
 
 
-def _build_package(
-    kind: FaultKind, actions: Sequence[str], nodes: int, timing: FaultTiming, random: Random
-) -> Package:
-    """Return the nemesis and schedule for one `kind` of system call fault, with the given `actions`.
+def _build_offer(kind: FaultKind, actions: Sequence[str], options: NemesisOptions) -> Offer:
+    """Return the nemesis and targets for one `kind` of system call fault, with the given `actions`.
 
-    Each name in `timing.targets` restricts one of the random choices: the nodes ("leader"), the action
+    Each name in `options.words` restricts one of the random choices: the nodes ("leader"), the action
     ("kill"), the phase ("recovery") or the system call ("sync"). Raises UnknownTarget for any other name.
     """
-    victims = targets.filter_targets_by_cluster_size(nodes, *targets.PROCESS_TARGETS)
+    victims = targets.filter_targets_by_cluster_size(options.node_count, *targets.PROCESS_TARGETS)
     known = [*victims, *dict.fromkeys(actions), *PHASES, *CAPABILITY_BY_CALL]
-    for name in timing.targets:
+    for name in options.words:
         if name not in known:
             raise UnknownTarget(f"no target {name!r}; there are {', '.join(known)}")
-    places = timing.place.split("|") if timing.place else []
+    places = options.place.split("|") if options.place else []
     for place in filterfalse(_PLACE.fullmatch, places):
         raise UnknownTarget(
             f'no call {place[:80]!r}; `at` takes a call and a file, as in "call:sync wal/#.log", and the '
@@ -376,7 +365,7 @@ def _build_package(
         )
 
     def select_requested_targets(possible: Sequence[Any], default: Sequence[Any] = ()) -> Sequence[Any]:
-        return [one for one in possible if one in timing.targets] or default or possible
+        return [one for one in possible if one in options.words] or default or possible
 
     calls = select_requested_targets([*CAPABILITY_BY_CALL], _USUAL_CALLS * kind.safety_only)
     calls = [_PLACE.findall(place)[0][1] for place in places] or calls
@@ -386,40 +375,13 @@ def _build_package(
         select_requested_targets(PHASES, (RUNNING,) if places else (RUNNING, RUNNING, RUNNING, RECOVERY)),
     )
     specifications = [list(choice) for choice in choices]
-    schedule = schedule_faults(kind.name, specifications, replace(timing, targets=()), random)
-    periods = [
-        (start.time or 0, stop.time or 0) for start, stop in zip(schedule[::2], schedule[1::2], strict=True)
-    ]
-    if not (timing.interval or timing.duration or CATCH_UP in timing.targets):
-        schedule = _split_into_short_faults(kind, periods, specifications, random)
-    shortest_ns = (
-        nanoseconds(timing.duration)
-        if timing.periods
-        else min((stop_ns - start_ns for start_ns, stop_ns in periods), default=0)
-    )
-    return build_package_of_kind(
-        name=kind.name,
+    # A node needs a long fault to fall behind. Otherwise each piece is another try at a rare call.
+    form: Literal["separate", "pieces"] = "separate" if CATCH_UP in options.words else "pieces"
+    nemesis = SyscallNemesis(kind, calls, places)
+    return build_offer(
+        TargetList(kind.name, options.with_words().select(specifications), form=form),
         capabilities=frozenset({"kill", *(CAPABILITY_BY_CALL[call] for call in calls)}),
-        nemesis=SyscallNemesis(kind, calls, round(shortest_ns / 2e9, 3), places),
-        generator=schedule,
+        nemesis=nemesis,
+        fit_to_faults=nemesis.fit_to_faults,
         colour="#8c510a",
     )
-
-
-def _split_into_short_faults(
-    kind: FaultKind, periods: Sequence[tuple[int, int]], specifications: Sequence[Any], random: Random
-) -> list[Operation]:
-    """Return a schedule that fills each of `periods` with short faults, one directly after another.
-
-    A period is a (start, end) pair in nanoseconds. Each fault's value is a random one of `specifications`.
-    """
-    schedule = []
-    for begin_ns, end_ns in periods:
-        count = max(1, (end_ns - begin_ns) // nanoseconds(_SHORT_FAULT_SECONDS))
-        length_ns = (end_ns - begin_ns) // count
-        for start_ns in (begin_ns + number * length_ns for number in range(count)):
-            schedule.append(
-                Operation(kind.start_operation_name, random.choice(specifications), time=start_ns)
-            )
-            schedule.append(Operation(kind.stop_operation_name, time=start_ns + length_ns))
-    return schedule

@@ -31,7 +31,7 @@ from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds import InjectionError
 from splitbrain.harness.worlds.instants import await_idle
 from splitbrain.nemesis.grudges import compute_majority_size
-from splitbrain.nemesis.schedule import LEADER, NEXT_LEADER
+from splitbrain.nemesis.offers import LEADER, NEXT_LEADER
 from splitbrain.nemesis.sequences import POSITION
 
 PROCESS_TARGETS = ("leader", "one", "minority", "majority", "all")

@@ -16,12 +16,12 @@ from splitbrain.harness.generator import Operation
 from splitbrain.harness.store import redaction
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.test import Environment, Package
+from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds import InjectionError, SetupError
 from splitbrain.nemesis import effects, targets
-from splitbrain.nemesis.factory import build_package_of_kind
+from splitbrain.nemesis.factory import build_offer
 from splitbrain.nemesis.node_faults import stop_gracefully
-from splitbrain.nemesis.schedule import FaultTiming, schedule_faults
+from splitbrain.nemesis.offers import NemesisOptions, Offer, TargetList
 
 _GRACE_SECONDS = 10.0
 _READY_TIMEOUT_SECONDS = 5.0
@@ -89,16 +89,13 @@ class UpgradeNemesis:
         return ends
 
 
-def build_upgrade_package(
-    nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
-) -> Package:
-    """Return the nemesis and schedule for rolling upgrades. Some upgrades cover only part of the nodes, so
+def build_upgrade_offer(options: NemesisOptions, random: Random) -> Offer:
+    """Return the nemesis and targets for rolling upgrades. Some upgrades cover only part of the nodes, so
     that two versions run side by side."""
-    possible = targets.filter_targets_by_cluster_size(nodes, "all", "minority", "one")
-    return build_package_of_kind(
-        name="upgrade",
+    possible = targets.filter_targets_by_cluster_size(options.node_count, "all", "minority", "one")
+    return build_offer(
+        TargetList("upgrade", options.select(possible), always="all"),
         capabilities=frozenset({"upgrade"}),
         nemesis=UpgradeNemesis(),
-        generator=schedule_faults("upgrade", possible, timing, random, always="all"),
         colour="#01665e",
     )

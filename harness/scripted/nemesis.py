@@ -33,8 +33,8 @@ from splitbrain.harness.history import NEMESIS, Op
 from splitbrain.harness.systems import try_fetch_leader
 from splitbrain.harness.test import Environment, FaultChartStyle, Nemesis, Package, Test
 from splitbrain.harness.worlds import InjectionError
-from splitbrain.nemesis import FaultTiming
 from splitbrain.nemesis.catalogue import list_all_factories
+from splitbrain.nemesis.offers import NemesisOptions
 
 ClusterAction = Callable[[Environment], Awaitable[Any]]
 
@@ -187,5 +187,6 @@ class _FinalHeal:
 
 @cache
 def _list_built_in_marks() -> list[FaultChartStyle]:
-    timing, factories = FaultTiming(time_limit=1.0), list_all_factories().values()
-    return [mark for factory in factories for mark in factory(3, timing, Random(0), frozenset()).marks]
+    options = NemesisOptions(3, frozenset())
+    packages = [factory(options, Random(0)).package for factory in list_all_factories().values()]
+    return [mark for package in packages for mark in package.marks]

@@ -12,7 +12,8 @@ from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.faults.plan_text import format_plan
 from splitbrain.harness.options import parse_run_options, resolve
 from splitbrain.nemesis import FaultTiming, build_package
-from splitbrain.nemesis.membership import build_membership_package, list_membership_limits
+from splitbrain.nemesis.membership import build_membership_offer, list_membership_limits
+from splitbrain.nemesis.offers import NemesisOptions
 from splitbrain.nemesis.sampler import PlanSampler
 
 
@@ -39,8 +40,8 @@ def test_a_hunt_draws_a_hand_over_only_if_it_can_work(system, is_drawn):
 
 @BOTH
 def test_plain_membership_draws_a_hand_over_only_if_it_can_work(system, is_drawn):
-    package = build_membership_package(3, FaultTiming(300), Random(0), list_capabilities(system))
-    changes = {operation.value[1] for operation in package.generator if operation.value}
+    offer = build_membership_offer(NemesisOptions(3, list_capabilities(system)), Random(0))
+    changes = {change for _, change in offer.targets.values}
     assert changes == {"replace", "restart", *["hand-over"] * is_drawn}
 
 

@@ -25,9 +25,9 @@ from splitbrain.harness.worlds.conformance.suite import PATIENCE_SECONDS
 from splitbrain.harness.worlds.netns.cluster import Netns
 from splitbrain.harness.worlds.shapes import combine_shapes
 from splitbrain.harness.worlds.sim import Sim
-from splitbrain.nemesis import FaultTiming
 from splitbrain.nemesis.catalogue import list_all_factories
 from splitbrain.nemesis.custom import load_user_nemesis_factory
+from splitbrain.nemesis.offers import NemesisOptions
 from tests.nemesis.probe_system import ProbeSystem
 from tests.support.nemeses import ALL, Watched
 from tests.support.simulated_probe import ARGV
@@ -100,7 +100,7 @@ class Run:
         self._events = []
 
     async def perform(self, f, value=None, key=None):
-        package = self._factories[f.partition("-")[2]](3, FaultTiming(1.0), Random(0), ALL)
+        package = self._factories[f.partition("-")[2]](NemesisOptions(3, ALL), Random(0)).package
         self._record(f, value, key)
         done = await package.nemesis.invoke(self.environment, Operation(f, value, key=key))
         self._record(f, done, key)

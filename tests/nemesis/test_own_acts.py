@@ -16,7 +16,8 @@ from splitbrain.harness.worlds import Skew
 from splitbrain.harness.worlds.netns.cluster import Netns
 from splitbrain.nemesis import FaultTiming, moments, partition, targets
 from splitbrain.nemesis.clock import ClockNemesis
-from splitbrain.nemesis.sequences import schedule_fault_sequence
+from splitbrain.nemesis.offers import NemesisOptions
+from splitbrain.nemesis.sequences import find_sequence, schedule_fault_sequence
 from tests.nemesis.probe_system import ProbeSystem
 from tests.support.nemeses import start_at_moment
 from tests.support.privileges import require_fuse, require_real_processes
@@ -113,9 +114,8 @@ def test_a_name_that_looks_like_a_position_means_its_node(names):
         return node
 
     assert tuple(map(resolve, names)) == names
-    rolling = schedule_fault_sequence(
-        "kill", 3, FaultTiming(60, targets=("rolling",), nodes=names), Random(1)
-    )
+    sequence = find_sequence("kill", NemesisOptions(3, frozenset(), ("rolling",), nodes=names))
+    rolling = schedule_fault_sequence(sequence, FaultTiming(60), Random(1))
     assert {resolve(one.value) for one in rolling[:6:2]} == set(names)
 
 

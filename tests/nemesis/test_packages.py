@@ -23,6 +23,7 @@ from splitbrain.harness.worlds import Cluster, InjectionError, Link, Shape, Skew
 from splitbrain.harness.worlds.netns.cluster import Netns
 from splitbrain.nemesis import NemesisError, targets, values
 from splitbrain.nemesis.network import KINDS
+from splitbrain.nemesis.offers import NemesisOptions
 from splitbrain.nemesis.partition import TARGETS as PARTITION_TARGETS
 from splitbrain.nemesis.targets import PROCESS_TARGETS
 from splitbrain.workloads.register import Register
@@ -338,7 +339,7 @@ def test_what_any_nemesis_does_can_be_written_into_a_scenario() -> None:
         **nemesis.list_nemesis_factories(),
         **nemesis.list_unsurvivable_fault_factories(),
     }.values():
-        made = factory(5, nemesis.FaultTiming(15.0), Random(1), ALL)
+        made = factory(NemesisOptions(5, ALL), Random(1)).package
         assert made.nemesis.fs - {CHECK_OFFSETS} <= values.FAULTS
 
 

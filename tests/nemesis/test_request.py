@@ -10,7 +10,8 @@ from splitbrain.harness.records.options import Roles
 from splitbrain.harness.worlds.capabilities import CAPABILITIES
 from splitbrain.harness.worlds.sim import Sim
 from splitbrain.nemesis import FaultTiming, NemesisError, build_package
-from splitbrain.nemesis.request import RequestNemesis, build_request_package
+from splitbrain.nemesis.offers import NemesisOptions
+from splitbrain.nemesis.request import RequestNemesis, build_request_offer
 from splitbrain.nemesis.values import validate_fault_value
 
 
@@ -66,7 +67,7 @@ def test_a_script_with_wrong_errors_is_refused(fields, reason):
 
 def test_a_plain_request_keeps_the_actions_of_its_seed(monkeypatch):
     monkeypatch.setattr("splitbrain.nemesis.request.RequestNemesis", nemesis := Mock(wraps=RequestNemesis))
-    build_request_package(2, FaultTiming(60, nodes=("n1", "n2")), Random(1), frozenset())
+    build_request_offer(NemesisOptions(2, frozenset(), nodes=("n1", "n2")), Random(1))
     released = Random(1).sample(["lose-response", "delay", "reset", "kill-caller"], 4)
     assert nemesis.call_args.args[0] == released
 

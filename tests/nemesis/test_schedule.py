@@ -12,9 +12,8 @@ from hypothesis import strategies as st
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.proconsul.adapter import Proconsul
+from splitbrain.nemesis.offers import LEADER, NEXT_LEADER
 from splitbrain.nemesis.schedule import (
-    LEADER,
-    NEXT_LEADER,
     FaultTiming,
     schedule_faults,
     schedule_faults_on_new_leaders,

@@ -20,7 +20,9 @@ from splitbrain.harness.worlds.conformance import ProbeClient
 from splitbrain.harness.worlds.conformance.suite import PATIENCE_SECONDS
 from splitbrain.harness.worlds.netns.cluster import Netns
 from splitbrain.nemesis import FaultTiming, NemesisError, build_package
-from splitbrain.nemesis.syscall import SyscallNemesis, build_syscall_package
+from splitbrain.nemesis.drawing import draw_schedule
+from splitbrain.nemesis.offers import NemesisOptions
+from splitbrain.nemesis.syscall import SyscallNemesis, build_syscall_offer
 from splitbrain.nemesis.values import validate_fault_value
 from tests.nemesis.probe_system import ProbeSystem, append_until_killed
 from tests.support.privileges import require_syscall_faults
@@ -146,7 +148,8 @@ def test_rare_calls_get_their_share_and_start_up_calls_come_with_a_restart():
         nodes, exits = NODES, ()
 
     def draw(phase):
-        nemesis = SyscallNemesis(SYSCALL, ["write", "sync", "rename"], catch_up_seconds=4.0)
+        nemesis = SyscallNemesis(SYSCALL, ["write", "sync", "rename"])
+        nemesis.fit_to_faults(8.0)
         environment = Environment(Cluster(), Memory(), Options(NODES, servers=1), Random(1))
         nemesis._draw_fault_plan(environment, ["n1"], "kill", phase, before_any_restart)
         return [nemesis._draw_fault_plan(environment, ["n1"], "kill", phase, counts) for _ in range(300)]
@@ -169,7 +172,7 @@ def test_the_files_of_the_set_up_do_not_crowd_out_the_log():
     class Cluster:
         nodes, exits = NODES, ()
 
-    nemesis = SyscallNemesis(SYSCALL, ["write"], catch_up_seconds=4.0)
+    nemesis = SyscallNemesis(SYSCALL, ["write"])
     environment = Environment(Cluster(), Memory(), Options(NODES, servers=1), Random(1))
 
     def draw():
@@ -192,7 +195,7 @@ def test_each_service_has_its_own_calls_and_a_spared_one_has_none(tmp_path):
             (tmp_path / node).mkdir(exist_ok=True)
             return tmp_path / node / "log"
 
-    cluster, nemesis = Cluster(), SyscallNemesis(SYSCALL, ["write"], catch_up_seconds=4.0)
+    cluster, nemesis = Cluster(), SyscallNemesis(SYSCALL, ["write"])
     options = Options(cluster.nodes, servers=3, roles=Roles(has_majority=False))
     environment = Environment(cluster, Memory(), options, Random(1), spared=frozenset({"receiver"}))
     for writes in (1, 2):
@@ -203,11 +206,11 @@ def test_each_service_has_its_own_calls_and_a_spared_one_has_none(tmp_path):
 
 
 def test_targets_narrow_the_faults_and_the_watched_calls():
-    timing = FaultTiming(60, targets=("leader", "kill", "recovery", "sync"))
-    package = build_syscall_package(3, timing, Random(1), ABLE)
-    starts = [operation.value for operation in package.generator if operation.f == "start-syscall"]
+    offer = build_syscall_offer(NemesisOptions(3, ABLE, ("leader", "kill", "recovery", "sync")), Random(1))
+    schedule = draw_schedule(offer.targets, FaultTiming(60), Random(1))
+    starts = [operation.value for operation in schedule if operation.f == "start-syscall"]
     assert len(starts) > 10 and all(value == ["leader", "kill", "recovery"] for value in starts)
-    assert package.capabilities == {"kill", "sync trap"}
+    assert offer.package.capabilities == {"kill", "sync trap"}
 
 
 @pytest.mark.parametrize(

@@ -40,8 +40,8 @@ from splitbrain.harness.store.night import read_plan
 from splitbrain.harness.store.places import Route
 from splitbrain.harness.test import Test, Workload
 from splitbrain.harness.workload_profile import get_profile
+from splitbrain.nemesis.offers import CONSTANT
 from splitbrain.nemesis.sampler import TURNS_MIN, DrawnPlan, PlanSampler
-from splitbrain.nemesis.schedule import CONSTANT
 
 Settings = Literal["none", "all", "some"]
 

@@ -16,7 +16,7 @@ from splitbrain.harness.campaigns.hunt.columns import Column
 from splitbrain.harness.faults.plan import TAKEOVER, Links, PlannedFault
 from splitbrain.harness.test import Test, Workload
 from splitbrain.harness.workload_profile import get_profile
-from splitbrain.nemesis.schedule import LEADER
+from splitbrain.nemesis.offers import LEADER
 
 LEADERS = (LEADER, LEADER)
 WORKLOADS = 3

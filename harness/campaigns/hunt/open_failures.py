@@ -33,7 +33,7 @@ from splitbrain.harness.records.standings import KeptRecord
 from splitbrain.harness.store import TestRecord
 from splitbrain.harness.store.kept_tally import sum_open_seconds, sum_run_seconds
 from splitbrain.harness.store.night import EntryRecord, NightRecord, read_plan
-from splitbrain.nemesis.schedule import CONSTANT
+from splitbrain.nemesis.offers import CONSTANT
 
 TIME_SHARE = 0.1
 

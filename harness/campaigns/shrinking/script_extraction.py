@@ -29,7 +29,7 @@ from splitbrain.harness.store.failures import build_failure, list_problem_failur
 from splitbrain.harness.store.signatures import list_symptom_keys as list_symptom_keys
 from splitbrain.harness.store.upgrade.failure_names import list_matching_keys
 from splitbrain.nemesis.moments import ELECTION, LOG, parse_moment_option
-from splitbrain.nemesis.schedule import CONSTANT, LEADER, NEXT_LEADER
+from splitbrain.nemesis.offers import CONSTANT, LEADER, NEXT_LEADER
 
 _Watch = tuple[int, str | None]
 """When a start began to wait for a line, and which node logged it."""

@@ -25,7 +25,7 @@ from splitbrain.harness.systems import try_fetch_leader
 from splitbrain.harness.test import Environment, Nemesis, Test
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.aiming import AimedFault, PlanNemesis
-from splitbrain.nemesis.schedule import LEADER
+from splitbrain.nemesis.offers import LEADER
 from splitbrain.nemesis.sequences import SUCCESSOR
 from splitbrain.nemesis.tracks import Track, schedule_tracks
 

@@ -12,8 +12,9 @@ from splitbrain.harness.options import WrongOption, parse_run_options, resolve, 
 from splitbrain.harness.run.loop import _compute_longest_wait_seconds
 from splitbrain.harness.store import TestRecord
 from splitbrain.harness.systems.described.file import read_description
+from splitbrain.nemesis.offers import NemesisOptions
 from splitbrain.nemesis.planned import fit_plan_to_run
-from splitbrain.nemesis.schedule import FaultTiming, schedule_faults
+from splitbrain.nemesis.schedule import FaultTiming
 from splitbrain.workloads.invariant import InvariantWorkload
 
 SERVICES = """
@@ -108,9 +109,8 @@ def test_a_service_stands_for_its_replicas(build, nemesis, victims):
 
 def test_unlike_services_have_no_leader_or_majority_to_hit(build):
     test = build(API)
-    timing, random = FaultTiming(600, roles=test.options.roles), test.make_random_generator("faults")
-    schedule = schedule_faults("kill", ["leader", "one", "majority"], timing, random)
-    assert {start.value for start in schedule[::2]} == {"one"}
+    options = NemesisOptions(3, frozenset(), roles=test.options.roles)
+    assert set(options.select(["leader", "one", "majority"])) == {"one"}
 
 
 def test_a_fault_on_a_spared_service_names_the_remedy(build):
