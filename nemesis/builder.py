@@ -86,6 +86,8 @@ def build_faults(
     aimed: dict[str, AimedFault] = {}
     tracks, series = [], []
     for source, fault in entries:
+        if fit := source.offer.fit_to_faults:
+            fit(compute_shortest_seconds(source.draw_round(0), source.timing))
         one = _aim(source, fault)
         aimed[one.label] = one
         tracks.append(_build_track(source, one))
@@ -152,25 +154,22 @@ def _aim(source: FaultSource, fault: PlannedFault) -> AimedFault:
 
 def _build_track(source: FaultSource, aimed: AimedFault) -> Track:
     readings = schedule_readings(source.offer.targets, source.timing)
-    first_round = source.draw_round(0)
-    if source.offer.fit_to_faults is not None:
-        source.offer.fit_to_faults(compute_shortest_seconds(first_round, source.timing))
 
     def draw_round(number: int) -> Generator:
-        faults = source.draw_round(number) if number else first_round
+        faults = source.draw_round(number)
         return gen.any_of([*map(aimed.name_victims, faults)], readings)
 
     fault = aimed.fault
     [kind] = source.package.kinds
-    # A late reading is no reason to postpone a fault.
-    has_given_length = bool(source.timing.duration) and not readings
+    # A late operation postpones the rest of a track that keeps its lengths. A late reading must not do that.
+    keeps_given_length = bool(source.timing.duration) and not readings
     return Track(
         gen.EXHAUSTED if fault.trigger.anchor else draw_round(0),
         key=aimed.label,
         kind=kind,
         find_watch=aimed.find_watch,
         is_exact=planned.is_exact(fault),
-        keeps_lengths=has_given_length or not source.is_option,
+        keeps_lengths=keeps_given_length or not source.is_option,
         holds_back_others=get_fault_kind(kind).holds_back_others(fault.variants),
         name=fault.name,
         trigger=fault.trigger,

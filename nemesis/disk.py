@@ -107,7 +107,7 @@ def build_broken_disk_offer(options: NemesisOptions, random: Random) -> Offer:
             options.node_count, "one", "minority", *(("majority", "all") if condition == "full" else ())
         )
     ]
-    slow = build_slow_disk_offer(options.with_words(), random)
+    slow = build_slow_disk_offer(options.without_words(), random)
     offer = build_offer(
         TargetList("disk", options.select(specifications), drawn_after=slow.targets),
         capabilities=frozenset(f"{condition} disk" for condition in possible),

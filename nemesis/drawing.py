@@ -13,10 +13,11 @@ from splitbrain.nemesis.offers import TargetList
 from splitbrain.nemesis.schedule import (
     LEAD_IN,
     FaultTiming,
+    build_fault,
     schedule_faults,
     schedule_faults_on_new_leaders,
 )
-from splitbrain.nemesis.sequences import schedule_fault_sequence
+from splitbrain.nemesis.sequence_times import schedule_fault_sequence
 
 _FREQUENT_PERIOD = 3.0
 """The seconds from one frequent fault to the next."""
@@ -42,7 +43,7 @@ def draw_schedule(targets: TargetList, timing: FaultTiming, random: Random) -> l
         return schedule_faults_on_new_leaders(name, timing, random, starts_again=starts_again)
     if timing.short_reigns and targets.beside_short_reigns is not None:
         return [Operation(f"start-{name}", targets.beside_short_reigns, time=nanoseconds(LEAD_IN / 2))]
-    return _draw_separate_faults(targets, timing, random)
+    return _draw_from_all_targets(targets, timing, random)
 
 
 def schedule_readings(targets: TargetList, timing: FaultTiming) -> list[Operation]:
@@ -55,15 +56,17 @@ def schedule_readings(targets: TargetList, timing: FaultTiming) -> list[Operatio
 
 def compute_shortest_seconds(schedule: Sequence[Operation], timing: FaultTiming) -> float:
     """Return the length of the shortest fault in a schedule of alternating starts and stops."""
+    if timing.periods:  # the time limit stands in for the end of a fault that ends with another
+        return timing.duration
     lengths = [(stop_ns - start_ns) / 1e9 for start_ns, stop_ns in _list_periods(schedule)]
-    return min([*lengths, timing.duration or timing.time_limit])
+    return min(lengths, default=timing.time_limit)
 
 
-def _draw_separate_faults(targets: TargetList, timing: FaultTiming, random: Random) -> list[Operation]:
+def _draw_from_all_targets(targets: TargetList, timing: FaultTiming, random: Random) -> list[Operation]:
     name = targets.name
     if targets.drawn_after is not None:
         draw_schedule(targets.drawn_after, timing, random)
-    if not targets.outlasts_election:
+    if not targets.needs_election:
         timing = replace(timing, fault_seconds=0.0, long_fault_seconds=0.0)
     if targets.is_frequent:
         timing = replace(timing, period=_FREQUENT_PERIOD)
@@ -80,8 +83,7 @@ def _draw_separate_faults(targets: TargetList, timing: FaultTiming, random: Rand
     if targets.form == "pieces" and not (timing.interval or timing.duration):
         schedule = _split_into_pieces(schedule, targets, random)
     if targets.opening is not None:
-        opening = [Operation(f"start-{name}", targets.opening, time=0), Operation(f"stop-{name}", time=0)]
-        schedule = [*opening, *schedule]
+        schedule = [*build_fault(name, targets.opening, 0, 0), *schedule]
     return schedule
 
 

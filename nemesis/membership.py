@@ -297,7 +297,10 @@ def build_membership_offer(options: NemesisOptions, random: Random) -> Offer:
         options = replace(options, words=(), narrows=False)
         always = resizes[0]
     reorder = resizing.alternate if RESIZES.issubset(named) else None
-    offered = TargetList("membership", options.select(specifications), always, reorder=reorder)
+    try:
+        offered = TargetList("membership", options.select(specifications), always, reorder=reorder)
+    except UnknownTarget as error:
+        raise UnknownTarget(f"{error}, {', '.join(sorted(RESIZES))}") from None
     several = [one for one in specifications if one[0] == "minority"]
     if several and not options.is_alone:
         # Once other faults have begun, the cluster is seldom complete enough to spare a minority. An even

@@ -260,7 +260,7 @@ def build_network_offer(options: NemesisOptions, random: Random) -> Offer:
     return build_offer(
         TargetList(
             "network",
-            options.with_words().select(possible or offered),
+            options.without_words().select(possible or offered),
             beside_short_reigns=SLOW_LINKS if "delay" in capabilities else None,
         ),
         capabilities=frozenset()

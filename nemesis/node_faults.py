@@ -1,4 +1,4 @@
-"""What the built-in simple kinds of fault do to their nodes. `nemesis.simple` schedules and heals them."""
+"""What the built-in simple kinds of fault do to their nodes. `nemesis.simple` injects and heals them."""
 
 from __future__ import annotations
 

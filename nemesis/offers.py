@@ -1,6 +1,6 @@
 """What a run asks of a nemesis, and what the nemesis offers in return: targets, and no times.
 
-`nemesis.drawing` gives the targets their times, where the system's reactions do not.
+A list of targets says what its faults need, such as an election. `nemesis.drawing` turns that into times.
 """
 
 from __future__ import annotations
@@ -56,6 +56,10 @@ class NemesisOptions:
         """Return a copy with other words, for a nemesis that has read some of them itself."""
         return replace(self, words=words)
 
+    def without_words(self) -> NemesisOptions:
+        """Return a copy for a nemesis that has applied all words itself."""
+        return replace(self, words=())
+
     def select(self, targets: Sequence[Any]) -> Sequence[Any]:
         """Return the targets that fit the words and the system. Raises UnknownTarget for an unknown word."""
         if "one" in targets:  # a node's own name is a target too
@@ -89,14 +93,15 @@ class TargetList:
     """A value that starts and stops before any other fault, because it needs a complete cluster."""
     reorder: Callable[[Sequence[Any]], Sequence[Any]] | None = None
     """A function that replaces the drawn values, if not every order of them makes sense."""
-    outlasts_election: bool = True
+    needs_election: bool = True
     """Whether a fault tests nothing until the system has elected a leader."""
     is_frequent: bool = False
     """Whether a fault has its whole effect at once, so that many should fit into a run."""
     on_new_leaders: Literal["never", "moves", "restarts"] = "never"
-    """How the fault passes from each new leader to the next, in a run that keeps their reigns short."""
+    """What it does in a run that hits each leader soon after its election. A fault that "moves" passes
+    straight to the next leader. One that "restarts" is healed first."""
     beside_short_reigns: Any = None
-    """The value that lasts for the whole of such a run, in place of `values`."""
+    """The value that replaces `values`, and lasts throughout, while other kinds hit each new leader."""
     reading: str = ""
     """An operation that measures the fault's effect once a second."""
     drawn_after: TargetList | None = None

@@ -106,7 +106,7 @@ def _resolve_client(fault: PlannedFault, timing: FaultTiming) -> PlannedFault:
         return fault
 
     def resolve(words: Sequence[str]) -> tuple[str, ...]:
-        parts = (part.split("+") for word in words for part in word.split(":"))  # an option has one word
+        parts = (word.split("+") for word in words)
         return tuple("+".join(CLIENT_END if one == CLIENT else one for one in part) for part in parts)
 
     links = fault.links

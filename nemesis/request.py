@@ -308,7 +308,7 @@ def build_request_offer(options: NemesisOptions, random: Random) -> Offer:
     offered = TargetList(
         REQUEST.name,
         options.with_words(*victims or ["all"]).select(roles),
-        outlasts_election=False,
+        needs_election=False,
         is_frequent=ERROR not in words,
     )
     actions = [word for word in words if word in ALL_ACTIONS] or random.sample([*ACTIONS], len(ACTIONS))

@@ -111,7 +111,7 @@ def build_package(
         and _should_take_turns(fault)
         and factory(options, Random(0)).package.capabilities <= capabilities
     ]
-    turns = {position: (number, len(taking_turns)) for number, position in enumerate(taking_turns)}
+    slots = {position: (number, len(taking_turns)) for number, position in enumerate(taking_turns)}
 
     def get_capabilities(fault: PlannedFault) -> frozenset[str]:
         return with_links if fault.hits_client_links else capabilities
@@ -121,7 +121,7 @@ def build_package(
         own_timing = replace(
             timing,
             short_reigns=timing.short_reigns and is_plain and not fault.variants,
-            turn=turns.get(position, (0, 1)),
+            slot=slots.get(position, (0, 1)),
         )
         stream = f"{seed}/nemesis/{fault.kind}" if is_plain else f"{seed}/fault/{position}"
         try:

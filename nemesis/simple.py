@@ -1,4 +1,4 @@
-"""The nemesis and the schedule of every simple kind of fault, such as `kill`, `power` and `terminate`.
+"""The nemesis and the targets of every simple kind of fault, such as `kill`, `power` and `terminate`.
 
 A simple kind says only what to do to some nodes (`node_faults.find_action`). It takes the targets and the
 sequences of `kill`. A graceful stop is part of a rolling deployment: a node that listened on the system's

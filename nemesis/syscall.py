@@ -99,10 +99,6 @@ class SyscallNemesis:
         self._ever_hit: set[str] = set()
         self._at_first_startup: Counter[tuple[Call, str]] | None = None
         """The start-up calls before the first fault. Many only create files, and a restart lacks them."""
-
-    def fit_to_faults(self, shortest_seconds: float) -> None:
-        """Keep a node down for half of a fault in the phase "catch-up", so that it has something to fetch."""
-        self._catch_up_seconds = round(shortest_seconds / 2, 3)
         self._before_first_fault: Counter[tuple[Call, str]] = Counter()
         """The other calls before the first fault. They include the creation of tables, streams or queues."""
         self._misses: Counter[tuple[Call, str, bool]] = Counter()
@@ -111,6 +107,10 @@ class SyscallNemesis:
         """Each pending restart, and whether it has begun."""
         self._restart_error: str | None = None
         self._is_subscribed = False
+
+    def fit_to_faults(self, shortest_seconds: float) -> None:
+        """Keep a node down for half of a fault in the phase "catch-up", so that it has something to fetch."""
+        self._catch_up_seconds = round(shortest_seconds / 2, 3)
 
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
         cluster = environment.cluster
@@ -376,10 +376,11 @@ def _build_offer(kind: FaultKind, actions: Sequence[str], options: NemesisOption
     )
     specifications = [list(choice) for choice in choices]
     # A node needs a long fault to fall behind. Otherwise each piece is another try at a rare call.
-    form: Literal["separate", "pieces"] = "separate" if CATCH_UP in options.words else "pieces"
+    phases = [*options.words, *(_PLACE.findall(place)[0][0] for place in places)]
+    form: Literal["separate", "pieces"] = "separate" if CATCH_UP in phases else "pieces"
     nemesis = SyscallNemesis(kind, calls, places)
     return build_offer(
-        TargetList(kind.name, options.with_words().select(specifications), form=form),
+        TargetList(kind.name, options.without_words().select(specifications), form=form),
         capabilities=frozenset({"kill", *(CAPABILITY_BY_CALL[call] for call in calls)}),
         nemesis=nemesis,
         fit_to_faults=nemesis.fit_to_faults,

@@ -144,7 +144,7 @@ def test_the_trust_rules_import_no_adapter():
 def test_no_nemesis_draws_times():
     nemeses = {one.source for one in all_imports() if one.target == "nemesis/factory.py"}
     nemeses.remove("nemesis/selection.py")  # it passes their targets to the builder
-    times = ("nemesis/schedule.py", "nemesis/drawing.py", "nemesis/tracks.py")
+    times = ("nemesis/schedule.py", "nemesis/sequence_times.py", "nemesis/drawing.py", "nemesis/tracks.py")
     assert "nemesis/partition.py" in nemeses
     assert not [str(one) for one in all_imports() if one.source in nemeses and one.target in times]
 

@@ -3,7 +3,7 @@
     partition:leader[name=cut duration=10],kill:successor[during=cut at="log:saved snapshot"]
 
 An item is a kind, words after colons, and keys in brackets. The keys are those of a plan's file, so
-`read_faults` reads both. An item without brackets is a `FaultOption`.
+`read_faults` reads both. An item without brackets, and with at most one word, is a `FaultOption`.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from decimal import Decimal
 from difflib import get_close_matches
 from typing import Any, TypeVar
 
-from splitbrain.harness.faults.kinds import KINDS, get_fault_kind
+from splitbrain.harness.faults.kinds import GOROUTINE, KINDS, REQUEST, get_fault_kind
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
 from splitbrain.harness.faults.names import suggest_kind
 from splitbrain.harness.faults.plan import (
@@ -83,7 +83,18 @@ def parse_plan(
 
 
 def _parse_item(position: int, head: str, keys: Mapping[str, str] | None) -> PlannedFault:
-    return _parse_head(head, FaultOption) if keys is None else _read_fault(position, {**keys, "kind": head})
+    if keys is None and not _has_combined_words(head):
+        return _parse_head(head, FaultOption)
+    return _read_fault(position, {**(keys or {}), "kind": head})
+
+
+def _has_combined_words(head: str) -> bool:
+    """Return whether an item has several words that apply together, as in `membership:remove:leader`."""
+    name, *words = head.split(":")
+    if name not in KINDS or len(words) < 2:
+        return False
+    # These nemeses split an option's word themselves, or take it as a name.
+    return not (KINDS[name] in (REQUEST, GOROUTINE) or KINDS[name].has_adapter_variants)
 
 
 def read_faults(tables: Sequence[Mapping[str, Any]]) -> FaultPlan:

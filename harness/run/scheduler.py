@@ -5,8 +5,8 @@ A fault is timed in one of two ways:
 - A *turn* is timed by what the system does. It starts once the system has recovered from the last fault, and
   ends once it was felt, for example by a takeover. `harness.run.turns` chooses the turns, one at a time, and
   `harness.run.cycle` waits for their conditions.
-- A *track* has times, which the user has given or the seed has drawn. Tracks run side by side, and wait
-  neither for a takeover nor for a recovery.
+- A *track* has times, which the user has given or the seed has drawn (`nemesis.schedule`). Tracks run side by
+  side, and wait neither for a takeover nor for a recovery.
 
 If one fault has times, all get a track. Times come from:
 

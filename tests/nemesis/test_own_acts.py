@@ -17,7 +17,8 @@ from splitbrain.harness.worlds.netns.cluster import Netns
 from splitbrain.nemesis import FaultTiming, moments, partition, targets
 from splitbrain.nemesis.clock import ClockNemesis
 from splitbrain.nemesis.offers import NemesisOptions
-from splitbrain.nemesis.sequences import find_sequence, schedule_fault_sequence
+from splitbrain.nemesis.sequence_times import schedule_fault_sequence
+from splitbrain.nemesis.sequences import find_sequence
 from tests.nemesis.probe_system import ProbeSystem
 from tests.support.nemeses import start_at_moment
 from tests.support.privileges import require_fuse, require_real_processes

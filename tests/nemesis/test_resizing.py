@@ -223,3 +223,18 @@ def test_a_change_of_size_finds_a_bug_in_the_counting_of_voters(bug, nemesis, no
     plan = SweepPlan(workloads=("register",), nemesis=nemesis, **cluster, **load)
     runs = (simulate_seed(plan.build_test_record("register", seed)) for seed in range(10))
     assert any(played.failure == f"invalid: {invariant}" for played in runs)
+
+
+@pytest.mark.parametrize(
+    ("text", "members"),
+    [("membership:add:n5", {"n1", "n2", "n3", "n5"}), ("membership:remove:n2", {"n1", "n3"})],
+)
+def test_an_option_names_the_change_and_its_node(text, members):
+    played = play(text, "--rate=5")
+    assert played.results.outcome == "valid"
+    assert {*list_member_changes(played.history)[0].members} == members
+
+
+def test_an_unknown_change_is_refused_with_the_changes_of_size():
+    with pytest.raises(NemesisError, match=r"no target 'grow'; there are .*, add, remove"):
+        play("membership:grow")

@@ -76,7 +76,7 @@ def test_kinds_that_take_turns_never_overlap_and_each_lasts_as_long_as_it_should
     spans: list[tuple[int, int]] = []
     for number in range(kinds):
         schedule = schedule_faults(
-            "kill", TARGETS, replace(timing, turn=(number, kinds)), Random(f"{seed}/{number}")
+            "kill", TARGETS, replace(timing, slot=(number, kinds)), Random(f"{seed}/{number}")
         )
         assert schedule[0].value == LEADER or len(schedule) > 2
         spans += zip(map(time_of, schedule[::2]), map(time_of, schedule[1::2]), strict=True)
@@ -87,7 +87,7 @@ def test_kinds_that_take_turns_never_overlap_and_each_lasts_as_long_as_it_should
 
 def test_each_of_several_kinds_has_long_faults_and_brief_ones() -> None:
     for number in range(2):
-        timing = FaultTiming(120.0, fault_seconds=3.0, long_fault_seconds=10.0, turn=(number, 2))
+        timing = FaultTiming(120.0, fault_seconds=3.0, long_fault_seconds=10.0, slot=(number, 2))
         schedule = schedule_faults("kill", TARGETS, timing, Random(1))
         lasting = [
             time_of(stop) - time_of(start) for start, stop in zip(schedule[::2], schedule[1::2], strict=True)
@@ -164,7 +164,7 @@ def test_in_a_default_run_each_fault_outlasts_an_election_and_there_is_quiet_bet
 
 @given(seed=st.integers(0, 2**32))
 def test_faults_with_a_duration_are_that_short_whatever_the_system_needs(seed: int) -> None:
-    timing = FaultTiming(22.0, fault_seconds=6.0, interval=1.0, duration=0.2, turn=(1, 2))
+    timing = FaultTiming(22.0, fault_seconds=6.0, interval=1.0, duration=0.2, slot=(1, 2))
     times = [
         time_of(operation) / SECOND for operation in schedule_faults("kill", TARGETS, timing, Random(seed))
     ]

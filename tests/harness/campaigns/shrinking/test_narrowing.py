@@ -152,7 +152,7 @@ def test_a_late_power_cut_goes_before_an_early_pause_if_the_loss_was_seen_after_
 
 
 def test_a_fault_without_a_least_length_takes_turns_with_others():
-    timing = FaultTiming(time_limit=12, fault_seconds=0.0, turn=(0, 3))
+    timing = FaultTiming(time_limit=12, fault_seconds=0.0, slot=(0, 3))
     assert len(schedule_faults("request", ["reset"], timing, Random(1))) >= 4
 
 
