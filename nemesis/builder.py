@@ -59,8 +59,9 @@ class FaultSource:
     def draw_turns(self, number: int) -> list[Operation]:
         """Return each target once, with the length that its fault has if nothing ends it sooner."""
         timing = replace(self.timing, is_cycled=True, short_reigns=False)
-        faults = draw_schedule(self.offer.targets, timing, Random(f"{self.stream}/{number}"))
-        return list_operations(gen.any_of(faults, schedule_readings(self.offer.targets, timing)))
+        targets = self.offer.targets.select_for_use_alone()  # turns do not overlap
+        faults = draw_schedule(targets, timing, Random(f"{self.stream}/{number}"))
+        return list_operations(gen.any_of(faults, schedule_readings(targets, timing)))
 
 
 def build_faults(

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Collection, Mapping, Sequence
+from dataclasses import replace
 from random import Random
 from typing import Any
 
@@ -133,11 +134,14 @@ def _list_operations(capabilities: frozenset[str]) -> list[str]:
 def build_maintenance_offer(options: NemesisOptions, random: Random) -> Offer:
     """Return the nemesis and targets for the maintenance operations that the system's adapter offers."""
     works = _list_operations(options.capabilities)
-    if options.is_alone and not options.words:  # no other fault makes a server fail
-        works = _list_operations(remove_shrinking_operations(options.capabilities)) or works
+    harmless = _list_operations(remove_shrinking_operations(options.capabilities))
     specifications = [[target, work] for work in works for target in ("leader", "one", "all")]
+    offered = TargetList("maintenance", options.select(specifications) if works else [])
+    if {*works}.isdisjoint(options.words):  # an operation that the user has named is always tried
+        # Only another fault makes a server fail, which these operations then remove.
+        offered = replace(offered, needing_others=[one for one in specifications if one[1] not in harmless])
     return build_offer(
-        TargetList("maintenance", options.select(specifications) if works else []),
+        offered.select_for_use_alone() if options.is_alone else offered,
         capabilities=frozenset({"operations"}),
         nemesis=MaintenanceNemesis(background=not options.is_alone),
         colour="#8073ac",

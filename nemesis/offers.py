@@ -87,6 +87,8 @@ class TargetList:
     whole main phase. Pieces are brief faults that follow each other directly, and together act as one."""
     sequence: str = ""
     """The order that the user has named, such as `rolling` (`nemesis.sequences`). `values` are the nodes."""
+    needing_others: Sequence[Any] = ()
+    """The values that have an effect only during a fault of another kind."""
     second_steps: Mapping[str, str] = field(default_factory=dict)
     """For a value that deposes a leader, the value that then hits the next leader within the same fault."""
     opening: Any = None
@@ -106,6 +108,11 @@ class TargetList:
     """An operation that measures the fault's effect once a second."""
     drawn_after: TargetList | None = None
     """A list whose draws precede this one's in the random stream, so that each seed keeps its run."""
+
+    def select_for_use_alone(self) -> TargetList:
+        """Return the list without the values that need another fault, unless it has only those."""
+        values = [value for value in self.values if value not in self.needing_others]
+        return replace(self, values=values or self.values)
 
 
 @dataclass(frozen=True, slots=True)

@@ -93,6 +93,8 @@ def _has_combined_words(head: str) -> bool:
     name, *words = head.split(":")
     if name not in KINDS or len(words) < 2:
         return False
+    if sum("=" in word for word in words) > 1:
+        return False  # parameters are joined by `+`, as the nemesis's error says
     # These nemeses split an option's word themselves, or take it as a name.
     return not (KINDS[name] in (REQUEST, GOROUTINE) or KINDS[name].has_adapter_variants)
 

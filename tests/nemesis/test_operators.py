@@ -31,7 +31,7 @@ from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.harness.worlds.netns.cluster import Netns
 from splitbrain.harness.worlds.sim import Sim
 from splitbrain.nemesis import NemesisError, moments
-from splitbrain.nemesis.maintenance import OPERATION, MaintenanceNemesis
+from splitbrain.nemesis.maintenance import OPERATION, MaintenanceNemesis, list_capabilities
 from splitbrain.nemesis.simple import SimpleNemesis
 from splitbrain.nemesis.upgrade import UpgradeNemesis
 from tests.support.nemeses import ALL, NODES, Watched, on_cluster, package, start_at_moment, starts
@@ -342,3 +342,23 @@ def test_a_moment_that_does_not_come_is_told(tmp_path: Path, monkeypatch: pytest
     on_cluster(tmp_path, work)
     with pytest.raises(NemesisError, match="no trigger 'lunch'; there are election, action, and log:TEXT"):
         moments.build_trigger(parse_place("lunch"), False, ())
+
+
+@pytest.mark.parametrize(
+    ("nemesis", "in_turns"),
+    [
+        ("maintenance,kill", {"reload"}),
+        ("maintenance:leader,kill", {"reload"}),
+        ("maintenance:prune,kill", {"prune"}),
+    ],
+)
+def test_a_turn_has_no_operation_that_needs_a_failed_server_unless_it_is_named(nemesis, in_turns):
+    able = ALL | list_capabilities(["reload", "prune"], shrinking=["prune"])
+    [series] = [one for one in package(nemesis, able).series if one.kind.name == "maintenance"]
+    assert {operation.value[1] for operation in series.draw(0) if operation.value} == in_turns
+
+
+def test_overlapping_faults_have_the_operations_that_need_a_failed_server():
+    able = ALL | list_capabilities(["reload", "prune"], shrinking=["prune"])
+    drawn = [start for seed in range(5) for start in starts(package("maintenance,kill", able, seed=seed))]
+    assert {start.value[1] for start in drawn if start.f == "start-maintenance"} == {"reload", "prune"}
