@@ -30,6 +30,11 @@ def allow_for_backoff(history: History, default_seconds: float, position: int = 
         if outage_seconds >= BACKOFF_SECONDS_MAX or _has_ended_outage(account, period):
             break
         outage_seconds += period.seconds
+    return extend_for_outage(default_seconds, outage_seconds)
+
+
+def extend_for_outage(default_seconds: float, outage_seconds: float) -> float:
+    """Return the default deadline of the recovery from an outage of this length, by rule 1."""
     return max(default_seconds, min(round(_BACKOFF_FACTOR * outage_seconds, 0), BACKOFF_SECONDS_MAX))
 
 

@@ -51,6 +51,8 @@ SYSTEMS: Mapping[str, str] = {
     "maelstrom": "splitbrain.harness.systems.maelstrom:Maelstrom",
     "memory": "splitbrain.harness.systems.memory:Memory",
 }
+_SYSTEMS_WITH_KNOWN_DEADLINES = ("proconsul", "memory", "maelstrom")
+"""Their deadlines follow from their own timers, or from the user's setting `convergence`."""
 
 _also_searched: Sequence[Path] = ()
 
@@ -247,3 +249,8 @@ def _is_importable(top_level_name: str) -> bool:
         return importlib.util.find_spec(top_level_name) is not None
     except (ImportError, ValueError):
         return False
+
+
+def has_guessed_deadline(system: str) -> bool:
+    """Return whether a built-in adapter has estimated the time that another project's system may take."""
+    return system in SYSTEMS and system not in _SYSTEMS_WITH_KNOWN_DEADLINES

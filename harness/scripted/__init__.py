@@ -13,6 +13,7 @@ addresses   lets the test's own clients reach the nodes
 recording   records those that the test sends with its own client
 checking    checks both against a model, with the help of witness
 promised    chooses the promise that each key must keep when the test ends
+recovery    tells whether the system has recovered; deadlines says how long a wait may take
 examination keeps a failed cluster up
 options     builds the run's record from the test's keywords
 outcome     describes how the test ended

@@ -109,6 +109,8 @@ class RequestChecks:
         """The processes of the calls that the test has made with the system's client."""
         self.recovered_at = 0
         """The number of events when `wait_for_recovery()` last returned."""
+        self.missed_recovery: str | None = None
+        """What the system still lacked when closing gave up waiting for its recovery."""
         self._test, self._faults = test, faults
         self._lock = threading.RLock()
         self._revealed: list[Op] = []
@@ -383,7 +385,7 @@ class RequestChecks:
                 "No request of the test has succeeded, so the system was not tested. Write a value first, "
                 "or name the requests that are meant to fail in cluster.ignore_calls()."
             )
-        return unserved.describe(self.list_unserved_calls())
+        return unserved.describe(self.list_unserved_calls()) or self.missed_recovery
 
     def _is_call(self, event: Op) -> bool:
         """Return whether the event is no HTTP request, which only the test's assertions judge."""

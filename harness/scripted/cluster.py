@@ -22,9 +22,17 @@ from splitbrain.harness.faults.requests import CLIENT
 from splitbrain.harness.history import History
 from splitbrain.harness.scripted.addresses import Address, Addresses
 from splitbrain.harness.scripted.checking import CheckFailed
+from splitbrain.harness.scripted.deadlines import (
+    Deadline,
+    ExcusedTimeout,
+    WaitTimeout,
+    compute_condition_seconds,
+    compute_recovery_seconds,
+)
 from splitbrain.harness.scripted.fault_text import parse_faults
 from splitbrain.harness.scripted.faults import ActiveFault, InjectedFaults, aim
 from splitbrain.harness.scripted.recording import RecordedCall, Refusals, decode_bytes
+from splitbrain.harness.scripted.recovery import require_recovery
 from splitbrain.harness.scripted.requests import (
     BlockingClient,
     Request,
@@ -34,26 +42,16 @@ from splitbrain.harness.scripted.requests import (
 )
 from splitbrain.harness.scripted.session import RunEnded, Session
 from splitbrain.harness.store import KEPT
-from splitbrain.harness.systems import Reconfigurable, System, has_settled
+from splitbrain.harness.systems import Reconfigurable, System
 from splitbrain.harness.systems.described.system import DescribedSystem
 from splitbrain.harness.systems.support.http import HttpClient, HttpResponse
-from splitbrain.harness.systems.unsettled import Unsettled, find_unsettled_node
-from splitbrain.harness.test import Checker, Environment, Test
+from splitbrain.harness.test import Checker, Environment
 from splitbrain.harness.verdict import Verdict
-from splitbrain.harness.worlds import Cluster, CommandResult, SetupError
-from splitbrain.workloads._idle import Idle
+from splitbrain.harness.worlds import CommandResult, SetupError
 
 _Result = TypeVar("_Result")
 _POLL_SECONDS = 0.1
 _OWN_PACKAGES = ("builtins", "splitbrain")
-
-
-class WaitTimeout(AssertionError):
-    """A condition did not hold in time. The run's outcome is `no liveness`, because it still might."""
-
-
-class TimeoutDuringFault(WaitTimeout):
-    """The test waited for a recovery without undoing its fault. That is no evidence against the system."""
 
 
 class ScriptedCluster:
@@ -69,7 +67,7 @@ class ScriptedCluster:
     Every method blocks until it has taken effect. Faults add up, and last until they are undone or the test
     ends. A `with` block undoes its own fault and no other, also after an exception. A fault that cannot be
     injected raises `InjectionError`. At the end, the test's requests are checked against the system's
-    promises.
+    promises, and the system must recover from the faults that the test has undone.
 
     Any thread may call the methods. Requests overlap each other and the faults, which take turns. In the
     simulator, time advances only inside these methods, and a call from a second thread raises RuntimeError.
@@ -84,13 +82,7 @@ class ScriptedCluster:
     @property
     def nodes(self) -> tuple[str, ...]:
         """The names of the nodes. After `membership:add` or `membership:remove`, those of the members."""
-        return self._get_present_test().nodes
-
-    def _get_present_test(self) -> Test:
-        test, environment = self._session.test, self._session.faults.environment
-        if not environment.done():
-            return test
-        return test.with_options(environment.result().roster.select_members(test.options))
+        return self._session.present_test.nodes
 
     def __repr__(self) -> str:
         return "cluster"
@@ -152,7 +144,7 @@ class ScriptedCluster:
     def _await_members(self) -> None:
         """Let the last changes end, as an operator would. The nemesis replaces no node before that."""
         __tracebackhide__ = True
-        system, options = self._session.test.system, self._get_present_test().options
+        system, options = self._session.test.system, self._session.present_test.options
         if self._faults.active or not isinstance(system, Reconfigurable):
             return
 
@@ -270,8 +262,11 @@ class ScriptedCluster:
 
         return self._session.query(check)
 
-    def leader(self, *, other_than: str | None = None, timeout: float = 30.0) -> str:
-        """Wait until the system names a leader, and return it. With `other_than`, wait for a failover."""
+    def leader(self, *, other_than: str | None = None, timeout: float | None = None) -> str:
+        """Wait until the system names a leader, and return it. With `other_than`, wait for a failover.
+
+        `timeout` is as for `wait_until`.
+        """
         __tracebackhide__ = True
         system = self._session.test.system
         if type(system).fetch_leader_node is System.fetch_leader_node:
@@ -290,16 +285,24 @@ class ScriptedCluster:
 
         return self.wait_until(fetch_leader, timeout=timeout)
 
-    def wait_until(self, condition: Callable[[], _Result], *, timeout: float = 30.0) -> _Result:
+    def wait_until(self, condition: Callable[[], _Result], *, timeout: float | None = None) -> _Result:
         """Call `condition` until it returns a true value, and return that. Raises AssertionError at the
         timeout.
 
         `Refused`, `Indeterminate` and AssertionError count as "not yet". A function that makes assertions
         must therefore return True, and its last failed assertion shows its values. Once the test has an
         `address`, so do OSError and the exceptions of libraries.
+
+        By default, it waits for the deadline of the system's recovery, for four times its `failover`, or for
+        30 seconds, whichever is longest.
         """
         __tracebackhide__ = True
-        deadline = self._session.read_clock() + timeout
+        if timeout is None:
+            return self._wait(condition, self._session.start_deadline(compute_condition_seconds))
+        return self._wait(condition, Deadline(self._session.read_clock, timeout))
+
+    def _wait(self, condition: Callable[[], _Result], deadline: Deadline) -> _Result:
+        __tracebackhide__ = True
         events = self._session.faults.events
         while True:
             earlier = len(events)
@@ -318,8 +321,8 @@ class ScriptedCluster:
                 if not (is_expected or (self._session.has_given_address and _is_from_client(error))):
                     raise
                 last = f"{type(error).__name__}: {error}"
-            if self._session.read_clock() > deadline:
-                raise WaitTimeout(f"the condition did not hold within {timeout:g} s; {last}")
+            if deadline.has_passed():
+                raise deadline.build_timeout(last)
             self._session.sleep(_POLL_SECONDS)
 
     def sleep(self, seconds: float) -> None:
@@ -330,44 +333,13 @@ class ScriptedCluster:
         self._session.sleep(seconds)
 
     def wait_for_recovery(self) -> None:
-        """Wait until the system has settled and every running node serves, within its recovery bound."""
+        """Wait until the system has settled and every running node serves, within the recovery's deadline."""
         __tracebackhide__ = True
-        test = self._get_present_test()
-        bound = test.system.get_max_recovery_seconds(test.options)
-
-        async def probe_node(cluster: Cluster, node: str) -> str:
-            async with asyncio.timeout(test.operation_timeout):
-                for port in [*test.system.ports][:1]:
-                    (await cluster.connect(asyncio.Protocol, node, port))[0].abort()
-                probe = await Idle().open(test, cluster, node)
-                try:
-                    await probe.invoke(Idle().make_probe_operation())
-                finally:
-                    await probe.close()
-            return ""
-
-        async def has_recovered(environment: Environment) -> bool:
-            cluster, seconds = environment.cluster, bound + test.operation_timeout
-            try:
-                async with asyncio.timeout(seconds) as limit:
-                    result = await has_settled(test.system, cluster, test.options)
-            except OSError as error:  # includes TimeoutError
-                if limit.expired():
-                    raise SetupError(
-                        f"the system's `has_finished_recovering` did not return within {seconds:g} s; "
-                        "give its requests a timeout"
-                    ) from None
-                raise Indeterminate(str(error) or "a node does not answer") from None
-            running = list(filter(cluster.is_process_running, test.options.client_nodes))
-            result = result and await find_unsettled_node(running, partial(probe_node, cluster))
-            if not result:
-                reason = f": {result}" if isinstance(result, Unsettled) else ""
-                raise AssertionError(f"{test.system.name} has not settled{reason}")
-            return True
-
+        session = self._session
+        has_recovered = partial(session.query, partial(require_recovery, session.present_test))
         try:
-            self.wait_until(lambda: self._session.query(has_recovered), timeout=bound)
-            self._session.checks.recovered_at = self._session.checks.count_events()
+            self._wait(has_recovered, session.start_deadline(compute_recovery_seconds))
+            session.checks.recovered_at = session.checks.count_events()
         except WaitTimeout as error:
             active = self._faults.active
             harms = (one.kind for one in active if not (one.kind.kills or one.kind.pauses))
@@ -375,7 +347,7 @@ class ScriptedCluster:
             undo += [f"resume({node!r})" for one in active if one.kind.pauses for node in one.nodes]
             if not undo:
                 raise
-            raise TimeoutDuringFault(
+            raise ExcusedTimeout(
                 f"a fault is still in effect, so end its `with` block or call {' and '.join(undo)} before "
                 f"wait_for_recovery(): {error}"
             ) from None

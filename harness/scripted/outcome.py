@@ -14,7 +14,7 @@ import pytest
 
 from splitbrain import _pytest_setup
 from splitbrain.harness.scripted.checking import CheckFailed
-from splitbrain.harness.scripted.cluster import TimeoutDuringFault, WaitTimeout
+from splitbrain.harness.scripted.deadlines import ExcusedTimeout, WaitTimeout
 from splitbrain.harness.scripted.session import list_running_sessions
 
 _FAILURE_MAX = 2000
@@ -24,7 +24,7 @@ def describe_outcome(error: BaseException | None, file: Path, own: Collection[Ex
     """Return the value of `script-end`. Only a failed assertion is evidence against the system."""
     if error is None or (isinstance(error, CheckFailed) and error in own):  # the session has its verdict
         return {"failure": None}
-    if isinstance(error, TimeoutDuringFault):
+    if isinstance(error, ExcusedTimeout):
         return {"unfinished": str(error)[:_FAILURE_MAX]}
     # pytest-timeout has no exception of its own.
     modules = {frame.f_globals.get("__name__") for frame, _ in traceback.walk_tb(error.__traceback__)}

@@ -21,16 +21,20 @@ import msgspec
 import pytest
 
 from splitbrain import _pytest_setup
-from splitbrain.harness import assembly
+from splitbrain.harness import assembly, registry
+from splitbrain.harness.errors import Indeterminate, Refused
 from splitbrain.harness.execution import Destination, run_in_store
 from splitbrain.harness.faults.operations import SCRIPT, SCRIPT_END
 from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.faults.plan_text import parse_plan
+from splitbrain.harness.faults.timeline import Fault, list_injected_faults
 from splitbrain.harness.history import History
 from splitbrain.harness.options import WrongOption
 from splitbrain.harness.reading import index
 from splitbrain.harness.runner import Run, run_and_check
+from splitbrain.harness.scripted import recovery, unserved
 from splitbrain.harness.scripted.checking import CheckFailed, RequestChecks
+from splitbrain.harness.scripted.deadlines import Deadline, compute_recovery_seconds
 from splitbrain.harness.scripted.examination import ScriptSupervisor, await_inspection, will_open_debugger
 from splitbrain.harness.scripted.fault_text import (
     find_named_kinds,
@@ -43,7 +47,7 @@ from splitbrain.harness.scripted.turns import SANDBOX_LOCK, Turns
 from splitbrain.harness.store import KEPT, Results, TestRecord, read_test_record, write_test_record
 from splitbrain.harness.support.secrecy.context import list_request_secrets
 from splitbrain.harness.support.secrecy.process import get_run_secrets
-from splitbrain.harness.test import Environment
+from splitbrain.harness.test import Environment, Test
 from splitbrain.harness.verdict import Verdict
 from splitbrain.harness.workers.interrupts import stop_on_sigterm
 from splitbrain.harness.worlds import InjectionError, SetupError, World
@@ -54,6 +58,7 @@ _Result = TypeVar("_Result")
 
 _FIRST_PROCESS_BESIDE_LOAD = 1_000_000
 _RETRY_PAUSE_SECONDS = 0.5
+_RECOVERY_PAUSE_SECONDS = 0.1
 _SECOND_THREAD = (
     "a second thread has called a simulated cluster, whose runs would then not repeat; "
     "use one thread, or real processes"
@@ -158,6 +163,14 @@ class Session:
             target=self._run, args=(world, root, self.terminal), name="splitbrain", daemon=True
         )
 
+    @property
+    def present_test(self) -> Test:
+        """The test, whose nodes are the present members."""
+        environment = self.faults.environment
+        if not environment.done():
+            return self.test
+        return self.test.with_options(environment.result().roster.select_members(self.test.options))
+
     def _run(self, world: World, root: Path, terminal: TextIO) -> None:
         try:
             run = Run(self.record, self.test, world)
@@ -260,6 +273,12 @@ class Session:
         """Return the seconds on a clock that the cluster follows."""
         return self.faults.loop.time() if self._turns and self.faults.loop else time.monotonic()
 
+    def start_deadline(self, compute_seconds: Callable[[Test, Sequence[Fault]], float]) -> Deadline:
+        """Return the deadline of a wait that begins now, and for which the test has given no time."""
+        faults = list_injected_faults(unserved.build_fault_history(self.faults.events))
+        is_guessed = registry.has_guessed_deadline(self.record.system) and not self.test.is_simulated
+        return Deadline(self.read_clock, compute_seconds(self.present_test, faults), is_guessed=is_guessed)
+
     def sleep(self, seconds: float) -> None:
         """Let the cluster run for some time."""
         __tracebackhide__ = True
@@ -330,19 +349,38 @@ class Session:
         self._has_checked_promise = True
         if is_complete and not self.errors:
             with suppress(RunEnded):
-                self._repeat_unserved_calls()
+                deadline = self.start_deadline(compute_recovery_seconds)
+                self._await_recovery(deadline)
+                self._repeat_unserved_calls(deadline)
         return self.checks.check_promises()
 
-    def _repeat_unserved_calls(self) -> None:
+    def _await_recovery(self, deadline: Deadline) -> None:
+        """Give the system its time to recover, if the test has ended without waiting for that."""
+        test = self.present_test
+        if not recovery.is_recovery_due(test, self.faults.events, self.checks.recovered_at):
+            return
+        while True:
+            try:
+                self.query(partial(recovery.require_recovery, test))
+                return
+            except (AssertionError, Refused, Indeterminate, SetupError) as error:
+                if recovery.has_crashed(self.faults.environment.result().cluster):  # the run reports that
+                    return
+                if deadline.has_passed():
+                    timeout = deadline.build_timeout(str(error))
+                    self.checks.missed_recovery = recovery.describe_missed_recovery(str(timeout))
+                    return
+            self.sleep(_RECOVERY_PAUSE_SECONDS)
+
+    def _repeat_unserved_calls(self, deadline: Deadline) -> None:
         """Give the system its time to recover, if the test's last reads or updates have failed."""
         if not self.failed_calls:
             return
-        deadline = self.read_clock() + self.test.system.get_max_recovery_seconds(self.test.options)
-        members = self.faults.environment.result().roster.select_members(self.test.options)
+        members = self.present_test.options
         for node in itertools.cycle(members.client_nodes):  # a replica may refuse all writes
-            unserved = [(op.f, op.key) for op in self.checks.list_unserved_calls()]
-            repeats = [self.failed_calls[one] for one in unserved if one in self.failed_calls]
-            if not repeats or self.read_clock() > deadline:
+            calls = [(op.f, op.key) for op in self.checks.list_unserved_calls()]
+            repeats = [self.failed_calls[one] for one in calls if one in self.failed_calls]
+            if not repeats or deadline.has_passed():
                 return
             self.sleep(_RETRY_PAUSE_SECONDS)
             for repeat in repeats:

@@ -37,8 +37,7 @@ def list_unserved_calls(
     `recovered_at` is the index up to which the test has waited for the recovery. That wait excuses an earlier
     update, unless its process is `repeatable`.
     """
-    faults = (op.index for op in events if op.process == NEMESIS and is_fault_operation(op.f))
-    healed_at = max(faults, default=-1)
+    healed_at = find_last_fault_index(events)
     begun: set[int | str] = set()
     served: set[tuple[str, object]] = set()
     failures: dict[tuple[str, object], Op] = {}
@@ -54,16 +53,25 @@ def list_unserved_calls(
             if not is_awaited:
                 failures[kind] = op
     unserved = [op for kind, op in failures.items() if kind not in served]
-    return unserved if unserved and _owes_service(events) else []
+    return unserved if unserved and owes_service(events) else []
 
 
-def _owes_service(events: Sequence[Op]) -> bool:
+def _list_fault_events(events: Sequence[Op]) -> list[Op]:
+    return [op for op in events if op.process == NEMESIS and is_fault_operation(op.f)]
+
+
+def find_last_fault_index(events: Sequence[Op]) -> int:
+    """Return the index at which a fault last started or ended, or -1."""
+    return max((op.index for op in _list_fault_events(events)), default=-1)
+
+
+def build_fault_history(events: Sequence[Op]) -> History:
+    return History(structs.replace(op, index=at) for at, op in enumerate(_list_fault_events(events)))
+
+
+def owes_service(events: Sequence[Op]) -> bool:
     """Return whether all faults have ended, and none was of a kind from which a system need not recover."""
-    of_faults = [op for op in events if op.process == NEMESIS and is_fault_operation(op.f)]
-    if not of_faults:
-        return True
-    history = History(structs.replace(op, index=at) for at, op in enumerate(of_faults))
-    faults = list_injected_faults(history)
+    faults = list_injected_faults(build_fault_history(events))
     return all(fault.stop is not None and not fault.kind_definition.safety_only for fault in faults)
 
 

@@ -28,9 +28,6 @@ from splitbrain.harness.workers.pool import Job
 from splitbrain.harness.worlds.catalogue import get_world_traits
 from splitbrain.harness.worlds.sim import Sim
 
-_SYSTEMS_WITH_KNOWN_DEADLINES = ("proconsul", "memory", "maelstrom")
-"""Their deadlines follow from their own timers, or from the user's setting `convergence`."""
-
 
 class RunJob(Job[Path]):
     """A run with its session's options. Its update is the run's directory."""
@@ -68,7 +65,7 @@ class RunJob(Job[Path]):
         supervisor.is_brief = self.is_brief
         supervisor.notes_overtime = not (self.is_brief and main_job.is_main_job(self.options))
         supervisor.list_standings = gate.list_standings if gate.kept else None
-        if (is_overlapping or _has_guessed_deadline(record)) and not test.is_simulated:
+        if (is_overlapping or registry.has_guessed_deadline(record.system)) and not test.is_simulated:
             supervisor.create_load_monitor = CpuLoadMonitor
         # An open failure is no failure of the test, and a run must go on to find the others.
         supervisor.ends_at_failure = main_job.is_main_job(self.options) and not gate.kept
@@ -86,11 +83,6 @@ class RunJob(Job[Path]):
         if isinstance(run.world, Sim):
             run.world.debugs_failure = self.debugs_failure
         return execution.run_in_store(run, destination, supervisor)
-
-
-def _has_guessed_deadline(record: TestRecord) -> bool:
-    """Return whether a built-in adapter has estimated the time that another project's system may take."""
-    return record.system in registry.SYSTEMS and record.system not in _SYSTEMS_WITH_KNOWN_DEADLINES
 
 
 def preload_modules(job: RunJob, first_job: object) -> None:
