@@ -24,7 +24,13 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers._common.absences import Absence, PromisedAbsences, list_hosts
+from splitbrain.checkers._common.absences import (
+    UNSEEN_REQUESTS,
+    Absence,
+    PromisedAbsences,
+    has_only_unseen_requests,
+    list_hosts,
+)
 from splitbrain.checkers._common.outages import OutageFinder
 from splitbrain.checkers.service_account import ERROR, UNCOUNTED, Attempts, get_service_account
 from splitbrain.harness import verdict as keys
@@ -69,6 +75,8 @@ class BoundedOutages:
         return self.bound.name
 
     def check(self, history: History) -> Verdict:
+        if has_only_unseen_requests(history) and self.find_absences(history).absences:
+            return Verdict(checker=self.name, valid="unknown", outcome="test", summary=UNSEEN_REQUESTS)
         encounters = [*self.iter_encounters(history)]
         found = [self._build_evidence(history, one) for one in encounters if len(one.misses)]
         proofs = [one for one in found if not one.details["doubt"]]
@@ -104,7 +112,7 @@ class BoundedOutages:
         return PromisedAbsences(get_service_account(history), promise, self.options, self.recovery_seconds)
 
     def iter_encounters(self, history: History) -> Iterator[Encounter]:
-        if "probe" in history.fs and "connection" in history.keys:  # `load` has sent the requests
+        if has_only_unseen_requests(history):
             return
         stable = [one for one in get_service_account(history).periods if one.kind != "change"]
         counted = OutageFinder(history, self.bound.seconds).requests

@@ -24,7 +24,13 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Literal
 
-from splitbrain.checkers._common.absences import Absence, PromisedAbsences, list_hosts
+from splitbrain.checkers._common.absences import (
+    UNSEEN_REQUESTS,
+    Absence,
+    PromisedAbsences,
+    has_only_unseen_requests,
+    list_hosts,
+)
 from splitbrain.checkers._common.outages import Outage, OutageFinder
 from splitbrain.checkers.service_account import ERROR, get_service_account
 from splitbrain.harness.history import History
@@ -86,11 +92,8 @@ class PromisedService:
             )
         details: dict[str, Any] = {}
         summary = "No fault tested the promise to serve during faults."
-        if "probe" in history.fs and "connection" in history.keys:
-            details[UNTESTED] = (
-                "Service during faults: the clients only connected, and `load` sent the requests."
-            )
-            return Verdict(checker=self.name, valid="valid", summary=summary, details=details)
+        if promised.absences and has_only_unseen_requests(history):
+            return Verdict(checker=self.name, valid="unknown", outcome="test", summary=UNSEEN_REQUESTS)
         periods = (one.absence.period for one in judged if one.status == "kept")  # a fault may span several
         if kept := len({(fault.kind, fault.key, fault.begin_ns) for one in periods for fault in one.faults}):
             faults = pluralize(kept, "fault")

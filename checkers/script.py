@@ -23,6 +23,7 @@ from typing import Any
 import msgspec
 
 from splitbrain.checkers.faults import explain_ineffective_faults
+from splitbrain.harness.faults.kinds import PartitionRecord
 from splitbrain.harness.faults.operations import SCRIPT, SCRIPT_CALL, SCRIPT_END
 from splitbrain.harness.faults.timeline import (
     OPTIONAL,
@@ -125,6 +126,13 @@ class ScriptOutcome:
                 f"{explain_ineffective_faults(missed)} If it may miss, give it the key `optional=true`."
             )
             return Verdict(checker=self.name, valid="unknown", outcome="test", summary=summary)
+        if _has_only_idle_partitions(history):
+            summary = (
+                "No partition of the test dropped a packet, so no fault was tested. Send a request across it "
+                "or let it last longer. A command on a node bypasses the links of `client`. If it may miss, "
+                "write it as a `fault` with the key `optional=true`."
+            )
+            return Verdict(checker=self.name, valid="unknown", outcome="test", summary=summary)
         if check is not None and check.verdict.hoped:  # a loss that the promise permits
             return check.verdict
         calls = [one for one in done if one.f == SCRIPT_CALL]
@@ -160,6 +168,14 @@ def _list_missed_faults(history: History) -> list[Fault]:
         if (label := (record := fault.record).planned_fault) and not label.startswith(OPTIONAL)
         if not record.has_taken_effect or record.substitute or (record.moment and record.missed)
     ]
+
+
+def _has_only_idle_partitions(history: History) -> bool:
+    """Return whether each fault was a partition that dropped no packet, and one of them was required."""
+    records = [fault.record for fault in list_injected_faults(history)]
+    if not all(isinstance(one, PartitionRecord) and one.dropped == 0 for one in records):
+        return False
+    return any(one.planned_fault and not one.planned_fault.startswith(OPTIONAL) for one in records)
 
 
 def _count_requests(calls: list[Op]) -> str:

@@ -156,6 +156,7 @@ def _prepare_session(keywords: dict[str, Any], caller: Path) -> Session:
     declared = keywords.get(scripted_options.FAULTS)
     session = Session(record, resolve.build_world(options), Path(options.store), declared, files)
     session.has_given_timeout = "op_timeout" in options.given
+    session.is_example = is_example
     if is_example:
         context = sys.modules["hypothesis"].control.current_build_context()
         session.is_final = getattr(context, "is_final", True)

@@ -21,6 +21,7 @@ from dataclasses import dataclass, replace
 
 from splitbrain.checkers.service_account import DECLINE, Period, ServiceAccount
 from splitbrain.harness.faults.timeline import LEADER_TARGETS, ClusterFaultState, Fault
+from splitbrain.harness.history import History
 from splitbrain.harness.records.availability import AvailabilityPromise
 from splitbrain.harness.records.losable_nodes import list_covering_entries
 from splitbrain.harness.records.options import Options
@@ -59,6 +60,17 @@ class Absence:
             for how, nodes in groups.items()
             if nodes
         )
+
+
+UNSEEN_REQUESTS = (
+    "Service during faults cannot be judged, because the requests of `load` are not recorded. Add a request "
+    "to [operations], which runs beside it."
+)
+
+
+def has_only_unseen_requests(history: History) -> bool:
+    """Return whether the clients only connected, and a system file's `load` sent the requests."""
+    return "probe" in history.fs and "connection" in history.keys
 
 
 def has_hit_leader(fault: Fault, away: frozenset[str]) -> bool:

@@ -12,6 +12,8 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Any, Self, TypeVar
 
+from msgspec import structs
+
 from splitbrain.checkers.linearizability.models import Model
 from splitbrain.checkers.script import RequestOperation
 from splitbrain.harness.errors import Indeterminate, Refused
@@ -168,7 +170,7 @@ class ScriptedCluster:
         """
         __tracebackhide__ = True
         if nodes == (CLIENT,):
-            return self._inject(aim(PARTITION, nodes))
+            return self._inject_on_links(aim(PARTITION, nodes))
         if not (others := self._list_other_ends(nodes)):
             raise ValueError(
                 f"there is no other node to cut {', '.join(nodes)} off from; use isolate({CLIENT!r}) to cut "
@@ -188,17 +190,17 @@ class ScriptedCluster:
                 "a node in no group keeps all its links"
             )
         cuts = (Links(sides[at], sum(sides[at + 1 :], ())) for at in range(len(sides) - 1))
-        return self._inject(*(aim(PARTITION, links=links) for links in cuts))
+        return self._inject_on_links(*(aim(PARTITION, links=links) for links in cuts))
 
     def slow(self, *nodes: str, seconds: float = 0.2) -> ActiveFault:
         """Delay every packet between this group and the other nodes. If there are none, delay all packets."""
         __tracebackhide__ = True
         variants = (f"latency_ms={1000 * seconds:f}",)
         if nodes == (CLIENT,):
-            return self._inject(aim(NETWORK, nodes, variants=variants))
+            return self._inject_on_links(aim(NETWORK, nodes, variants=variants))
         others = self._list_other_ends(nodes)
         links = Links(nodes, tuple(others)) if others else None
-        return self._inject(aim(NETWORK, links=links, variants=variants))
+        return self._inject_on_links(aim(NETWORK, links=links, variants=variants))
 
     def _list_other_ends(self, ends: Collection[str]) -> list[str]:
         __tracebackhide__ = True
@@ -244,6 +246,11 @@ class ScriptedCluster:
         self._check_nodes(nodes)
         if not self._session.has_finished:
             self._faults.resume(nodes)
+
+    def _inject_on_links(self, *faults: PlannedFault) -> ActiveFault:
+        """Inject faults that must meet a packet. Hypothesis, however, may end one at once."""
+        __tracebackhide__ = True
+        return self._inject(*(structs.replace(one, is_optional=self._session.is_example) for one in faults))
 
     def _inject(self, *faults: PlannedFault) -> ActiveFault:
         __tracebackhide__ = True
@@ -376,7 +383,8 @@ class ScriptedCluster:
         """Return a client of the node. It has the methods of the system's client, such as `read` and `write`.
 
         They block, and raise `Refused` or `Indeterminate`. A timeout (`--op-timeout`) is `Indeterminate`.
-        Without that option, a node in the minority of a partition gets only half of the failover time.
+        Without that option, a built-in system's node in the minority of a partition gets only half of the
+        failover time.
         """
         __tracebackhide__ = True
         return BlockingClient(self._session, self._find_host(node))

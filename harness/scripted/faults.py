@@ -155,5 +155,5 @@ def _advise_declaration(text: str) -> str:
 def aim(
     kind: FaultKind, nodes: Collection[str] = (), links: Links | None = None, variants: tuple[str, ...] = ()
 ) -> PlannedFault:
-    """Return the fault of a short form, such as `kill`. The test passes even if it misses."""
+    """Return the fault of a short form, such as `kill`. It may miss, as on a node that is dead."""
     return PlannedFault(kind.name, tuple(nodes), variants, links, is_optional=True)

@@ -15,6 +15,7 @@ from typing import Any
 import msgspec
 
 from splitbrain.checkers.script import RequestOperation
+from splitbrain.harness import registry
 from splitbrain.harness.errors import Disconnected, ErrorCode, Indeterminate, Refused, get_code_and_status
 from splitbrain.harness.faults.operations import SCRIPT_CALL
 from splitbrain.harness.history import VersionedValue
@@ -196,7 +197,7 @@ def send_request(session: Session, request: Request, work: ClusterAction) -> Any
 
     async def perform(environment: Environment) -> Any:
         nonlocal result, failure
-        is_fixed = session.has_given_timeout
+        is_fixed = session.has_given_timeout or session.record.system not in registry.SYSTEMS
         shorter = nullcontext() if is_fixed else time_out_in_minority(environment, request.node)
         try:
             async with asyncio.timeout(timeout), shorter:

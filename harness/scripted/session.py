@@ -137,6 +137,8 @@ class Session:
         self.has_given_timeout = False
         """Whether the user has chosen the timeout, which then applies to every request."""
         self.is_stored = True
+        self.is_example = False
+        """Whether Hypothesis has generated the test."""
         self.is_final = True
         """False for an example that Hypothesis may discard, or will repeat if it fails."""
         self.processes = itertools.count(_FIRST_PROCESS_BESIDE_LOAD if self.test.has_load else 0)

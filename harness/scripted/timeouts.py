@@ -1,7 +1,8 @@
 """Shortens the timeout of a scripted test's request to a node that a partition has left in the minority.
 
 Such a node usually gives no answer, and tests ask it on purpose. Any other request may have to wait for a
-failover, and keeps the run's timeout.
+failover, and keeps the run's timeout. So does each request to a user's own system, because its node may give
+a wrong answer after a timeout of its own.
 """
 
 from __future__ import annotations

@@ -117,3 +117,10 @@ def test_what_no_fault_has_tested_is_reported(key, steps, is_tested, gap):
 
 def test_an_outage_without_requests_tests_nothing():
     assert UNTESTED in check(record(lose("pause", "db", 5, 9), rate=0.1), RESPONDS_WITHIN).details
+
+
+@pytest.mark.parametrize(("away", "valid"), [("db", "unknown"), ("cache", "valid")])
+def test_connections_beside_a_load_do_not_keep_a_bound(away, valid):
+    probes = build_history(lose("pause", away, 5, 15), hosts=["api"], functions=["probe"])
+    history = History(replace(op, key="connection") if op.f == "probe" else op for op in probes.ops)
+    assert check(history, RESPONDS_WITHIN).valid == valid

@@ -3,10 +3,12 @@
 from random import Random
 
 import pytest
+from msgspec.structs import replace
 
 from splitbrain.checkers.faults import FaultEffectiveness
 from splitbrain.checkers.majority_service import MajorityService
 from splitbrain.checkers.promised_service import PromisedService
+from splitbrain.harness.history import History
 from splitbrain.harness.records.options import Roles
 from splitbrain.harness.systems import AvailabilityPromise, Options
 from tests.support.absences import NODES, TIMEOUT, build_history, down, lose
@@ -231,3 +233,10 @@ def test_a_fault_in_a_datacenter_without_data_tests_no_failover(kind, lost, has_
 def test_an_untested_promise_names_the_cause(steps, why):
     verdict = check(build_history(sorted(steps, key=lambda step: step[0]), down(2, 17)))
     assert why in verdict.details["untested"][0]
+
+
+@pytest.mark.parametrize(("away", "valid"), [("cache", "unknown"), ("db", "valid")])
+def test_connections_beside_a_load_do_not_keep_the_promise(away, valid):
+    probes = build_history(lose("kill", away, 5, 25), hosts=["api"], functions=["probe"])
+    history = History(replace(op, key="connection") if op.f == "probe" else op for op in probes.ops)
+    assert check(history, ("cache",), SHOP).valid == valid

@@ -2,7 +2,7 @@
 
 import http.client
 import time
-from contextlib import closing, suppress
+from contextlib import closing, nullcontext, suppress
 from functools import partial
 
 import pytest
@@ -160,3 +160,16 @@ def test_a_client_that_runs_on_its_node_is_not_cut_silently(real_processes, tmp_
 def test_the_links_are_set_up_for_a_file_that_names_the_client(tmp_path, source, names_client):
     (file := tmp_path / "test_it.py").write_text(source)
     assert (CLIENT_FAULT in find_named_kinds([file])) == names_client
+
+
+@pytest.mark.parametrize(("case", "is_red"), [("bypassed", True), ("felt", False), ("optional", False)])
+def test_a_cut_that_drops_no_packet_tests_nothing(real_processes, tmp_path, case, is_red):
+    outcome = pytest.raises(AssertionError, match="dropped a packet") if is_red else nullcontext()
+    with outcome, start_cluster(nodes=1, op_timeout=1, store=tmp_path) as cluster:
+        cluster.wait_until(lambda: cluster.client("n1").read("x") is None)
+        is_optional = case == "optional"
+        with cluster.fault("partition:client[optional=true]") if is_optional else cluster.isolate("client"):
+            cluster.run("n1", "true")
+            if case == "felt":
+                with pytest.raises((Refused, Indeterminate)):
+                    cluster.client("n1").read("x")

@@ -61,3 +61,19 @@ def test_a_request_keeps_waiting_if_the_partition_heals_in_time():
             return await asyncio.sleep(4, "answer")  # the shorter timeout is 2 s
 
     assert SimulatedLoop().run(await_late_answer()) == "answer"
+
+
+class OwnSystem(Proconsul):
+    """A system that is not built in."""
+
+
+def test_a_users_own_system_has_the_whole_timeout_in_the_minority(tmp_path):
+    system = f"{__name__}:OwnSystem"
+    with splitbrain.start_cluster(system=system, world="sim", nodes=3, seed=1, store=tmp_path) as cluster:
+        leader = cluster.leader()
+        follower = cluster.others(leader)[0]
+        with cluster.isolate(follower):
+            cluster.sleep(5)  # the follower forgets its leader, and then holds a request for 7 s
+            with pytest.raises(Indeterminate, match="no answer within 5 s"):
+                cluster.client(follower).write("x", 1)
+            cluster.client(leader).write("y", 1)
