@@ -104,7 +104,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
         *("harness", "nemesis", "workloads"),
         *("checkers.script", "checkers.catalogue", "checkers.linearizability"),
         *("checkers.versions.stale_reads", "checkers._common.values", "checkers._common.decimals"),
-        *("checkers.counter", "checkers.delivery"),
+        *("checkers.counter", "checkers.deadlines", "checkers.delivery"),
     ),
     "harness/campaigns/hunt": ("harness", "nemesis", "workloads"),
     "harness/campaigns/shrinking": ("harness", "nemesis"),

@@ -95,7 +95,7 @@ def test_a_library_follows_redirects_to_addresses_names_and_other_ports(pair, li
     for path in ("address/n2/8080", "name/n2/8080", "address/n2/80"):
         response = get(f"http://{pair.address('n1')}/{path}", **options)
         assert (response.history[0].text, response.text) == ("n1", "n2")
-    with pair.isolate("n2"):
+    with pair.fault("partition:n2[optional=true]"):  # the nodes send each other nothing
         assert get(f"http://{pair.address('n1')}/address/n2/80", **options).text == "n2"
 
 
