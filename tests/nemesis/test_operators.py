@@ -360,5 +360,5 @@ def test_a_turn_has_no_operation_that_needs_a_failed_server_unless_it_is_named(n
 
 def test_overlapping_faults_have_the_operations_that_need_a_failed_server():
     able = ALL | list_capabilities(["reload", "prune"], shrinking=["prune"])
-    drawn = [start for seed in range(5) for start in starts(package("maintenance,kill", able, seed=seed))]
+    drawn = starts(package("maintenance,kill", able, seconds=300))
     assert {start.value[1] for start in drawn if start.f == "start-maintenance"} == {"reload", "prune"}
