@@ -97,8 +97,10 @@ class PromisedService:
         periods = (one.absence.period for one in judged if one.status == "kept")  # a fault may span several
         if kept := len({(fault.kind, fault.key, fault.begin_ns) for one in periods for fault in one.faults}):
             faults = pluralize(kept, "fault")
-            within = self.promise.within_seconds
-            summary = f"During {faults}, the unharmed nodes served within the promised {within:g} s."
+            summary = (
+                f"During {faults}, the unharmed nodes served within {self.promise.within_seconds:g} s, "
+                f"the bound for service during a fault{self._cite_source()}."
+            )
             details[TESTED] = summary
             details[TESTED_ENTRIES] = _list_entries(judged, "kept")
         has_faults = len(get_service_account(history).periods) > 1
@@ -141,13 +143,15 @@ class PromisedService:
             return JudgedAbsence(absence, "kept")
         return JudgedAbsence(absence, "doubtful" if len(requests) > 2 else "undecided")
 
+    def _cite_source(self) -> str:
+        return f" ({self.promise.source})" if self.promise.source else ""
+
     def _build_evidence(self, history: History, judged: JudgedAbsence) -> Evidence:
         absence, outage, within = judged.absence, judged.outage, self.promise.within_seconds
         at = round(absence.period.begin_ns / 1e9, 3)
         details: dict[str, Any] = {"at": at, "within": within, "away": sorted(absence.away)}
         when = f"While {absence.describe()}, from {at:.1f} s on"
-        source = f" ({self.promise.source})" if self.promise.source else ""
-        bound = f"the promised {within:g} s{source}"
+        bound = f"the promised {within:g} s{self._cite_source()}"
         advice = "That is too little to blame the system: raise --rate or --fault-duration."
         if outage is None:
             summary = f"{when}, the last attempts got no clear response, after {bound}. {advice}"

@@ -118,7 +118,7 @@ class OperationsRecover(Requirement):
             yield Finding(
                 "tested",
                 "recovery",
-                f"These operations succeeded{run.after_heal}: {_format_kinds(recovered)}.",
+                f"The system was available for these operations{run.after_heal}: {_format_kinds(recovered)}.",
             )
         elif not (untried or lacks - {"untested"}):
             sentence = f"No operation took effect{run.after_heal}. {RUN_LONGER}"

@@ -148,12 +148,12 @@ class Gossip:
                         continue
                     reported.add(target)
                     who = f"{len(component)} agents, including both," if len(component) > 2 else "The two"
-                    lasted = (sample.begin_ns - period.begin_ns) / 1e9
+                    lasted = _format_seconds(sample.begin_ns - period.begin_ns)
                     findings.add_violation(
                         "accuracy",
                         f"{observer} saw {target} {status} at {_format_sample_time(sample)}, "
                         f"although {target} was running. "
-                        f"{who} had been connected without a fault for {lasted:.1f} s, "
+                        f"{who} had been connected without a fault for {lasted}, "
                         f"since {_format_seconds(period.begin_ns)} {format_limit(findings.pool.converge)}",
                         sample.events,
                         observer,

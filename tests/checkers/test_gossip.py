@@ -1,5 +1,6 @@
 """Membership: who must be seen failed, who must not, and when nobody can tell."""
 
+import re
 from collections.abc import Callable
 from typing import Any
 
@@ -484,3 +485,8 @@ def test_a_pass_does_not_deny_the_faults_of_a_foreign_nemesis(recorded: Recorded
 def test_a_false_failure_names_the_size_of_the_connected_group(recorded: Recorded) -> None:
     verdict = judged(recorded, KILLED, STARTED, views(45, **SEEN))
     assert "3 agents, including both, had been connected without a fault" in verdict.summary
+
+
+def test_a_time_just_over_the_limit_is_not_rounded_to_the_limit(recorded: Recorded) -> None:
+    verdict = judged(recorded, KILLED, STARTED, views(45, **SEEN))
+    assert re.search(r"without a fault for \d+\.\d{3} s, since", verdict.summary)

@@ -240,3 +240,11 @@ def test_connections_beside_a_load_do_not_keep_the_promise(away, valid):
     probes = build_history(lose("kill", away, 5, 25), hosts=["api"], functions=["probe"])
     history = History(replace(op, key="connection") if op.f == "probe" else op for op in probes.ops)
     assert check(history, ("cache",), SHOP).valid == valid
+
+
+def test_a_pass_says_which_bound_was_met_and_where_it_comes_from():
+    verdict = check(build_history(KILL, down(5, 6)), source="from `timeout`")
+    assert verdict.summary == (
+        "During 1 fault, the unharmed nodes served within 4 s, "
+        "the bound for service during a fault (from `timeout`)."
+    )

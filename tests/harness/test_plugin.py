@@ -89,11 +89,14 @@ def test_a_run_ends_with_a_verdict_a_report_and_everything_in_the_store(
         verdict, *outages, tested = out.splitlines()
         # Whether there is an outage depends on how the faults overlap. Its counts are those of one side.
         sides = [side for fault in get_fault_statistics(judged) for side in fault["sides"]]
-        counts = [f" fault, {side['ok']} of {side['begun']} of them" for side in sides]
+        counts = [f" fault, {side['ok']} of {side['begun']} attempts" for side in sides]
         assert all(
             line.startswith("  outage: ") and any(one in line for one in counts) for line in outages
         ), out
-        assert ": valid" in verdict and "succeeded after the last heal: add, read." in tested
+        assert (
+            ": valid" in verdict
+            and "available for these operations after the last heal: add, read." in tested
+        )
 
 
 def test_a_broken_promise_fails_in_plain_words(tmp_path: Path) -> None:

@@ -51,7 +51,7 @@ def describe_downtime(history: History, rows: Sequence[FaultRow]) -> str:
     if service.first_success is not None and service.first_success >= service.outage:  # as in the table
         lack = f"succeeded for {format_duration(service.first_success)}"
     period = f"In {span.counted_part} of the fault" if span.counted_part else "During the whole fault"
-    counts = f"{period}, {service.successes:,} of {service.attempts:,} of them succeeded."
+    counts = f"{period}, {service.successes:,} of {service.attempts:,} attempts succeeded."
     text = f"{onset} no {subject} {lack}. {counts}"
     return f"{text} {pluralize(len(found) - 1, 'other fault')} had an outage too." if found[1:] else text
 

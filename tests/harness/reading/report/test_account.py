@@ -194,7 +194,7 @@ def test_the_outage_has_the_numbers_of_the_table(run):
     [row] = list_rows(run)
     assert [(side.service.successes, side.service.attempts) for side in row.sides] == [(52, 80), (0, 40)]
     page = report.write(run.directory).read_text()
-    assert "no request via n2 and n3 succeeded for 1.46 s. During the whole fault, 52 of 80 of" in page
+    assert "no request via n2 and n3 succeeded for 1.46 s. During the whole fault, 52 of 80 attempts" in page
     assert "<td>52 of 80</td><td>after 1.46 s</td>" in page
 
 
