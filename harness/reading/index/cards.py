@@ -112,7 +112,7 @@ def _build_failure_card(view: NightView, failure: ListedFailure) -> Card:
         is_counted = history.status == "new" and history.seen == history.tried
         paragraphs.append(words.describe_bug_history(history, with_count=not is_counted))
     if failure.consequences:
-        paragraphs.append(f"Likely consequences: {'; '.join(failure.consequences)}.")
+        paragraphs.append(f"Also in its runs: {'; '.join(failure.consequences)}.")
     links = _list_links(view, failure.main, "Start with this report")
     if group and group.fails_without_faults and group.control and group.control.folder != failure.main.run:
         links += _link_report(view, str(group.control.folder), "The run without faults")

@@ -448,7 +448,7 @@ def format_run_line(record: NightRecord, trial_index: int, run: RunRecord) -> st
         titles = [describe_run_without_verdict(run)]
     cause = f": {'; '.join(titles or map(format_title, run.trial.symptoms))}" * (run.outcome not in KEPT)
     if later := sum(bool(one.follows) for one in run.trial.failures):
-        cause += f" (and {pluralize(later, 'likely consequence')})"
+        cause += f" (and {pluralize(later, 'other symptom')})"
     outcome = OUTCOME_NAMES[run.outcome or "unknown"]
     cause += format_standings(run.standings)
     if run.role == "image":

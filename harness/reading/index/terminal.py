@@ -95,7 +95,7 @@ def format_failure(
     if failure.variants:
         remarks.append(f"Also seen as: {_join_first([variant.title for variant in failure.variants])}.")
     if failure.consequences:
-        remarks.append(f"Likely consequences: {_join_first(failure.consequences)}.")
+        remarks.append(f"Also in its runs: {_join_first(failure.consequences)}.")
     with suppress(StoreError, OSError):
         remarks += format_hint(read_results(directory))
     links = {

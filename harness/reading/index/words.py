@@ -186,6 +186,8 @@ def format_outcome_counts(runs: Sequence[RunSummary]) -> str:
     ]
     if len(parts) == 1:
         whole = "The only run" if len(runs) == 1 else f"All {len(runs)} runs"
+        if tones[0] == "bad":  # simulated seeds that passed beside them have no report
+            whole += " with a report"
         return f"{whole} {parts[0].partition(' ')[2]}."
     return f"Of {len(runs)} runs {', '.join(parts[:-1])} and {parts[-1]}."
 

@@ -12,10 +12,12 @@ from splitbrain.harness.reading.index.hunt import format_summary, summarize
 from splitbrain.harness.reading.index.night_summary import format_night_summary
 from splitbrain.harness.reading.index.nights import read_store
 from splitbrain.harness.reading.index.view import build_night_view
+from splitbrain.harness.reading.index.words import build_headline
+from splitbrain.harness.records.run import FailureRecord
 from splitbrain.harness.store.checklist import PlannedCell
 from splitbrain.harness.store.impact import Damage, Disruption, Impact
 from splitbrain.harness.store.night import RunRecord
-from splitbrain.harness.verdict import UNTESTED
+from splitbrain.harness.verdict import UNTESTED, Verdict
 from tests.support.hunt_records import build_hunt, build_trial
 from tests.support.nights import entry, plan
 
@@ -168,3 +170,26 @@ def test_a_red_night_begins_with_its_failures_and_only_counts_the_gaps(nights):
         "FAILED: Acknowledged writes were lost",
     ]
     assert "The copies" not in "".join(lines)
+
+
+def test_a_lone_failure_does_not_claim_that_nothing_else_ran(nights):
+    nights.run(("set", "none", "loses writes"), "1.0")
+    *_, counts = build_headline(build_night_view(read_store(nights.root)))
+    assert counts == "The only run with a report failed."
+
+
+def test_another_symptom_of_a_run_is_not_called_a_consequence(nights):
+    failed = nights.run(("set", "none", "loses writes"), "1.0")
+    results = store.read_results(failed)
+    results.verdicts.append(
+        Verdict(checker="model", valid="invalid", summary="In instance 2, get returned 7.")
+    )
+    results.failures = [
+        FailureRecord(symptom="lost-write", evidence=""),
+        FailureRecord(symptom="model", evidence="", follows="lost-write"),
+    ]
+    store.write(failed / "verdicts.json", results)
+    record = RunRecord(folder=f"set-none/{failed.name}", outcome="invalid")
+    plan(nights, entry("set", state="done", runs=[record]))
+    lines = format_night_summary(build_night_view(read_store(nights.root)), lambda _: [])
+    assert "Also in its runs: A response contradicts the model." in " ".join(" ".join(lines).split())
