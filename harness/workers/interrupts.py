@@ -1,12 +1,18 @@
-"""Handles the signals that stop a command: Ctrl-C and SIGTERM."""
+"""Handles the signals that stop a command: Ctrl-C and SIGTERM.
+
+A handler may interrupt a simulated process, for which `os.getpid` and the functions of `signal` are replaced.
+So the handlers use the real ones, which are imported by name.
+"""
 
 from __future__ import annotations
 
-import os
 import signal
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
+from os import getpid
+from signal import raise_signal
+from signal import signal as set_handler
 from types import FrameType
 
 
@@ -22,7 +28,7 @@ def defer_ctrl_c() -> Iterator[None]:
     def on_sigint(signal_number: int, frame: FrameType | None) -> None:
         nonlocal is_pressed
         is_pressed = True
-        signal.signal(signal.SIGINT, handler)
+        set_handler(signal.SIGINT, handler)
 
     signal.signal(signal.SIGINT, on_sigint)
     try:
@@ -39,18 +45,18 @@ class _SigtermHandler:
     def __init__(self) -> None:
         self.blocks = 0
         self.has_fired = False
-        self._pid = os.getpid()
+        self._pid = getpid()
 
     def __call__(self, signal_number: int, frame: FrameType | None) -> None:
-        if not self.blocks or os.getpid() != self._pid:  # another thread has ended the block, or it is a fork
-            signal.signal(signal.SIGTERM, signal.SIG_DFL)
-            signal.raise_signal(signal.SIGTERM)
+        if not self.blocks or getpid() != self._pid:  # another thread has ended the block, or it is a fork
+            set_handler(signal.SIGTERM, signal.SIG_DFL)
+            raise_signal(signal.SIGTERM)
         if self.has_fired:  # some CI systems signal both the process and its group
             return
         self.has_fired = True
         if not callable(signal.getsignal(signal.SIGINT)):  # a shell's background job ignores it
             raise KeyboardInterrupt
-        signal.raise_signal(signal.SIGINT)
+        raise_signal(signal.SIGINT)
 
 
 @contextmanager

@@ -9,6 +9,7 @@ import logging
 import os
 import random
 import secrets
+import signal
 import socket
 import subprocess
 import sys
@@ -22,6 +23,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from splitbrain.harness.workers.interrupts import stop_on_sigterm
 from splitbrain.harness.worlds.sim.loop import NotSimulated, SimulatedLoop
 from splitbrain.harness.worlds.sim.process import Process
 from splitbrain.harness.worlds.sim.sandbox import REFUSED, isolate_processes
@@ -416,3 +418,18 @@ def test_there_is_one_simulation_at_a_time() -> None:
             pass
         assert time.sleep is not None
     loop.close()
+
+
+def test_sigterm_during_a_simulated_process_stops_the_run_and_blames_no_node(simulate: Simulate) -> None:
+    async def main() -> None:
+        signal.pthread_kill(threading.get_ident(), signal.SIGTERM)
+        await asyncio.sleep(1)
+
+    async def scenario(loop: SimulatedLoop) -> None:
+        tasks.append(loop.start(Process("n1", 42), main()))
+        await asyncio.sleep(10)
+
+    tasks: list[Any] = []
+    with stop_on_sigterm(), pytest.raises(KeyboardInterrupt):
+        simulate(scenario)
+    assert isinstance(tasks[0].exception(), KeyboardInterrupt)
