@@ -27,7 +27,7 @@ from splitbrain.checkers.evidence.final_reads import find_last_reads
 from splitbrain.harness.faults.operations import is_fault_operation
 from splitbrain.harness.faults.timeline import find_last_heal_time_ns
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.verdict import Evidence, Verdict
+from splitbrain.harness.verdict import WRONG_BALANCE, Evidence, Verdict
 
 _SAMPLES_MAX = 16
 
@@ -69,7 +69,8 @@ class FinalBalances:
             f"transfers leave {least if least == most else f'{least} to {most}'}. All nodes agree on "
             "that, and a lag cannot explain it."
         )
-        evidence = Evidence(kind="lost", summary=summary, operations=[read.index], details={"kind": "lost"})
+        details = {"kind": "lost", WRONG_BALANCE: True}
+        evidence = Evidence(kind="lost", summary=summary, operations=[read.index], details=details)
         return Verdict(checker=self.name, valid="invalid", summary=summary, evidence=[evidence])
 
     def is_up_to_date(self, history: History, read: Op) -> bool:

@@ -84,6 +84,8 @@ NEVER_RETURNED = "never returned"
 
 UNACKNOWLEDGED = "unacknowledged"
 """The key in `Evidence.details` that marks a loss of writes which had been read, but never acknowledged."""
+WRONG_BALANCE = "wrong balance"
+"""The key in `Evidence.details` that marks a balance which a lost or a repeated transfer would explain."""
 NEVER_SEEN_AGAIN = "never seen again"
 """The key in `Evidence.details` that marks a stale read of a write that no later read has either. It is not
 called lost, because no read has missed it after a recovery."""

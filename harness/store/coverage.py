@@ -4,14 +4,26 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
+from splitbrain.harness.records.failure_kinds import LOST_WRITE
 from splitbrain.harness.records.run import KEPT, Results
+from splitbrain.harness.store.signatures import list_red_failures
 from splitbrain.harness.verdict import FINDINGS, Verdict
 
 
 def list_untested(results: Results) -> list[str]:
     """Return the sentences on what the run could not show. Old results have them only in their verdicts."""
     notes = (verdict.details.get("untested") for verdict in results.verdicts)
-    return results.untested or [note for note in notes if isinstance(note, str)]
+    sentences = results.untested or [note for note in notes if isinstance(note, str)]
+    explained = _find_doubts_explained_by_loss(results)
+    return [sentence for sentence in sentences if sentence not in explained]
+
+
+def _find_doubts_explained_by_loss(results: Results) -> set[str]:
+    """Return the sentences on incomplete final reads, if those reads lack writes that were proven lost."""
+    if not any(failure.kind == LOST_WRITE for failure in list_red_failures(results)):
+        return set()
+    doubts = (one for verdict in results.verdicts if verdict.valid == "unknown" for one in verdict.evidence)
+    return {one.summary for one in doubts if one.kind == "node-behind"}
 
 
 def collect_findings(verdicts: Iterable[Verdict]) -> dict[str, str]:

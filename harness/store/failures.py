@@ -33,7 +33,7 @@ from splitbrain.harness.records.failure_kinds import (
     slugify,
 )
 from splitbrain.harness.records.run import ProblemRecord, Results
-from splitbrain.harness.verdict import UNACKNOWLEDGED, Evidence, Excuse, Verdict
+from splitbrain.harness.verdict import UNACKNOWLEDGED, WRONG_BALANCE, Evidence, Excuse, Verdict
 
 if TYPE_CHECKING:
     from splitbrain.harness.history import History
@@ -76,6 +76,8 @@ class Failure:
         """The key's title, unless that claims more than the evidence."""
         if self.kind == LOST_WRITE and self.evidence and self.evidence.details.get(UNACKNOWLEDGED):
             return "Writes that had been read were lost"
+        if self.kind == LOST_WRITE and self.evidence and self.evidence.details.get(WRONG_BALANCE):
+            return "Transfers were lost or repeated"
         return format_title(self.key)
 
     @property

@@ -44,6 +44,7 @@ _SIGNS_OF_DIVERGENCE = ("shared-revision", "inconsistent-revision", "divergent",
 """The kinds of anomaly in which two nodes show different histories, which lag cannot explain."""
 _OLDEST_DIFFERENCE = "Oldest known difference"
 _UNSERVED = "Unserved requests"
+_ON_KEY, _IN_INSTANCE = "on key", "in instance"
 _CHECK_REASON_MAX = 390
 """A failed check has no diagram, so its reason may fill a line of the story."""
 _SHORT_REASON_MAX = 160
@@ -87,6 +88,8 @@ class Finding:
     """The broken invariant, if the finding is about one."""
     is_example: bool = False
     """Whether the checker shows its simplest cases, so that the run may have an earlier one."""
+    key_phrase: str = _ON_KEY
+    """The words before an operation's key."""
 
     @property
     def heading(self) -> str:
@@ -105,7 +108,9 @@ class Finding:
     @property
     def has_short_reason(self) -> bool:
         """Whether `reason` can head the report. A longer one stands beside the evidence's diagram."""
-        limit = _CHECK_REASON_MAX if self.title in (FAILED_CHECK, _UNSERVED) else _SHORT_REASON_MAX
+        # The first sentence of a cycle only lists its transactions, so it proves nothing alone.
+        needs_all = self.title in (FAILED_CHECK, _UNSERVED) or self.is_example
+        limit = _CHECK_REASON_MAX if needs_all else _SHORT_REASON_MAX
         return 0 < len(self.reason) <= limit
 
     @property
@@ -131,9 +136,11 @@ def locate_failures(
     """
     if results.outcome not in _EXPLAINED or not len(history):
         return []
-    operations = _OperationIndex(history, is_routed)
+    # The key of a state machine's operation numbers an instance of the model, which has keys of its own.
+    has_instances = any(verdict.checker == "model" for verdict in results.verdicts)
+    operations = _OperationIndex(history, is_routed, _IN_INSTANCE if has_instances else _ON_KEY)
     anomalies = [
-        replace(one, evidence=anomaly.evidence)
+        replace(one, evidence=anomaly.evidence, key_phrase=operations.key_phrase)
         for anomaly in rank_anomalies(results)
         for one in _build_anomaly_findings(operations, anomaly)
     ]
@@ -166,8 +173,9 @@ def order_evidence(results: Results, findings: Sequence[Finding]) -> list[tuple[
 class _OperationIndex:
     """A lookup from a history's events to the client operations that they belong to."""
 
-    def __init__(self, history: History, is_routed: bool) -> None:
+    def __init__(self, history: History, is_routed: bool, key_phrase: str) -> None:
         self.history = history
+        self.key_phrase = key_phrase
         self._is_routed = is_routed
 
     def get_answering_nodes(self, event: Op) -> tuple[str, ...]:
@@ -211,7 +219,7 @@ class _OperationIndex:
     def describe(self, event: Op) -> str:
         begun, ended = self.find_operation(event)
         outcome = ("", "ok", "fail", "info").index(ended.type if ended is not None else "info")
-        key = "" if begun.key is None else f" on key {str(begun.key)[:40]}"
+        key = "" if begun.key is None else f" {self.key_phrase} {str(begun.key)[:40]}"
         text = format_operation(begun, ended, outcome)
         if "{" not in text and len(text) <= 48:
             return f"“{text}”{key}"

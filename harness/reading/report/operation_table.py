@@ -43,12 +43,12 @@ def list_rows(history: History, finding: Finding) -> tuple[list[OperationRow], i
     [own] = list_operation_indices(history, Evidence(summary="", operations=[finding.event]))
     if is_about_final_check(finding.evidence):  # the key is the user's own name for the request
         begun, result = history.ops[int(history.operations.invoke[own])], history.ops[finding.event].value
-        row = _build_row(history, own, is_marked=True)._replace(text=f"{begun.key} {begun.value}")
+        row = _build_row(history, finding, own, is_marked=True)._replace(text=f"{begun.key} {begun.value}")
         return [row._replace(outcome=result) if isinstance(result, str) else row], 0  # it was declined
     cited = list_operation_indices(history, finding.evidence)
     places = cited if own in cited else [own]  # the evidence may be about another affected operation
     shown = sorted(sorted(places, key=lambda place: abs(place - own))[:ROWS_MAX])
-    rows = [_build_row(history, place, is_marked=place == own) for place in shown]
+    rows = [_build_row(history, finding, place, is_marked=place == own) for place in shown]
     if finding.title == OVERLAP:  # a lock belongs to a process
         rows = [
             row._replace(
@@ -81,14 +81,16 @@ def list_nearest_rows(history: History, finding: Finding) -> list[OperationRow]:
         for side in (places[:middle], places[:middle:-1]):
             nearest = {ends[place].f: place for place in side if ends[place].type == "ok"}
             chosen.update([*nearest.values()][:_NEIGHBOURS])
-    rows = {place: _build_row(history, place, is_marked=ends[place] == event) for place in sorted(chosen)}
+    rows = {
+        place: _build_row(history, finding, place, is_marked=ends[place] == event) for place in sorted(chosen)
+    }
     return [
         row if row.identifier is None else row._replace(text=f"{ends[place].key} {row.identifier}")
         for place, row in rows.items()
     ]
 
 
-def _build_row(history: History, place: int, *, is_marked: bool) -> OperationRow:
+def _build_row(history: History, finding: Finding, place: int, *, is_marked: bool) -> OperationRow:
     columns = history.operations
     begun, outcome = history.ops[int(columns.invoke[place])], int(columns.outcome[place])
     ended = history.ops[int(columns.complete[place])] if columns.complete[place] >= 0 else None
@@ -98,7 +100,7 @@ def _build_row(history: History, place: int, *, is_marked: bool) -> OperationRow
     if begun.f == "write" and begun.value is None:
         text = "delete"
     if begun.key is not None:
-        text += f" on key {format_value(begun.key)}"
+        text += f" {finding.key_phrase} {format_value(begun.key)}"
     response = ended.response if ended and isinstance(ended.response, str) else ""
     error = f": {format_value(ended.error, 80)}" if ended and ended.error and not response else ""
     return OperationRow(
