@@ -113,6 +113,16 @@ def test_a_drawn_setting_is_part_of_the_story(lost):
     assert check(lost).story.format_lines()[0].endswith("Settings: AOF=no.")
 
 
+@pytest.mark.parametrize(("count", "is_folded"), [(2, False), (30, True)])
+def test_long_settings_are_folded_on_the_page(lost, count, is_folded):
+    settings = {f"size_{number}": "1" for number in range(count)}
+    lost.run.test = msgspec.structs.replace(lost.run.test, extra=settings)
+    check(lost)
+    text = text_of(report.write(lost.directory))
+    assert f"size_{count - 1}=1" in text.partition("n2 lost power")[0]
+    assert ("Its settings" in text) == is_folded
+
+
 def test_the_page_has_the_promise_the_faults_and_the_proof_before_the_rest(lost):
     check(lost)
     text = text_of(report.write(lost.directory))
