@@ -82,7 +82,9 @@ def test_redis_loses_the_write(tmp_path):
     output = run_example(tmp_path, REDIS)
     assert "Lost write" in output and "1 failed" in output, output
     output = run_example(tmp_path, REDIS.replace("cluster.check()", ""))
-    assert re.search("(?s)allowed exception: Not promised.*Lost write.*1 passed", output), output
+    assert re.search(
+        "(?s)allowed exception: .*Not promised after a failover.*Lost write.*1 passed", output
+    ), output
 
 
 @nightly
