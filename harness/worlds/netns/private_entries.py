@@ -16,7 +16,7 @@ from glob import glob
 from itertools import islice
 from pathlib import Path
 
-from splitbrain.harness.worlds.netns.imports import IMPORTS
+from splitbrain.harness.worlds.netns.imports import IMPORTS, remove_imports
 from splitbrain.harness.worlds.netns.temporary import JVM_COUNTERS, MACHINE, list_temporary_directories
 
 _ENTRIES_MAX = 50
@@ -39,7 +39,8 @@ def list_private_entries(init_pid: int) -> list[Row]:
                 continue
             device = os.stat(root + directory).st_dev
             names = sorted(one for one in os.listdir(root + directory) if _is_own(root + directory, one))
-            tops += [(f"{directory}/{name}", device) for name in names[:_ENTRIES_MAX]]
+            created = remove_imports(root + directory, [f"/{name}" for name in names])
+            tops += [(directory + path, device) for path in created[:_ENTRIES_MAX]]
     if not tops:
         return []
     opened, used = list_open_files(root)

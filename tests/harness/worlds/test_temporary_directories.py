@@ -245,6 +245,18 @@ def test_closing_lists_what_nodes_have_created_but_no_pid_file_log_or_copy(open_
     ]
 
 
+def test_a_copy_of_a_file_that_the_machine_has_just_written_is_not_the_nodes_own(open_nodes, name):
+    original = Path("/tmp", name)
+    original.write_text("first")
+    later = time.time() + 60  # as when the copy is made in the clock tick of the write
+    os.utime(original, (later, later))
+    nodes = open_nodes()
+    assert nodes.sh("n1", f"cat {original}") == "first"
+    original.write_text("the second")
+    nodes.close()
+    assert not [one for one in nodes.world.private_entries if name in one.path]
+
+
 HOLDER = """
 import fcntl, mmap, os, sys, time
 os.mkdir(sys.argv[1])
