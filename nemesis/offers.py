@@ -139,8 +139,10 @@ def select_targets(targets: Sequence[Any], names: Sequence[str]) -> Sequence[Any
             by_name.setdefault(name, []).append(target)
     for name in names:
         if name not in by_name:
-            needed = " (others need several datacenters: --datacenters=3)" * (name in BETWEEN)
-            raise UnknownTarget(f"no target {name!r}; there are {', '.join(by_name)}{needed}")
+            message = f"no target {name!r}; there are {', '.join(by_name)}"
+            if name in BETWEEN:
+                message += " (others need several datacenters: --datacenters=3)"
+            raise UnknownTarget(message)
     return [target for name in names for target in by_name[name]] or targets
 
 
