@@ -249,7 +249,8 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
             return True
     if config.option.markexpr != "alone" or collection_path.suffix != ".py":
         return None
-    return "pytest.mark.alone" not in collection_path.read_text() or None
+    text = collection_path.read_text()
+    return not any(marking in text for marking in ("pytest.mark.alone", "mark_conformance_checks")) or None
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:

@@ -55,16 +55,6 @@ def _has_family(family):
     return subprocess.run(command, cwd=ROOT, capture_output=True, check=False).returncode == 0
 
 
-def mark_conformance_checks(checks):
-    """Return the checks as parameters. Those that touch no link are left to the nightly tests."""
-    return [
-        pytest.param(
-            one, id=one.name, marks=() if one.body.__module__.endswith(".links") else pytest.mark.nightly
-        )
-        for one in checks
-    ]
-
-
 @pytest.fixture(scope="session", autouse=True)
 def _refuse_bridge_everywhere():
     with pytest.MonkeyPatch.context() as patch:

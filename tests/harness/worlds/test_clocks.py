@@ -19,6 +19,7 @@ from splitbrain.harness.worlds import NO_SKEW, InjectionError, Skew, conformance
 from splitbrain.harness.worlds.clocks import ptrace, vdso
 from splitbrain.harness.worlds.clocks.node import ClockSkewController
 from splitbrain.harness.worlds.netns.cluster import Netns, NetnsCluster
+from tests.harness.worlds.conformance_cases import mark_conformance_checks
 
 SECONDS = 30.0
 """More than anything here takes, and less than any clock is set off."""
@@ -146,7 +147,7 @@ class Off(Netns):
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("check", conformance.list_applicable_checks(Netns()), ids=str)
+@pytest.mark.parametrize("check", mark_conformance_checks(conformance.list_applicable_checks(Netns())))
 def test_a_node_whose_clock_is_off_keeps_every_other_promise(
     check: conformance.ConformanceCheck, tmp_path: Path
 ) -> None:

@@ -10,8 +10,9 @@ from splitbrain import ROOT
 from splitbrain.harness.worlds import conformance
 from splitbrain.harness.worlds.netns.cluster import Netns, _list_children
 from tests.harness.worlds.bridge_lab import SCENARIOS
+from tests.harness.worlds.conformance_cases import is_not_about_links, mark_conformance_checks
 from tests.harness.worlds.lent import Lent
-from tests.harness.worlds.refused_families import mark_conformance_checks, refuse_families, require_family
+from tests.harness.worlds.refused_families import refuse_families, require_family
 from tests.harness.worlds.request_cases import CASES, Pair
 
 
@@ -53,7 +54,10 @@ def test_the_hub_falls_back_to_netdev(runner, tmp_path):
     assert tables.strip() == "table netdev splitbrain"
 
 
-@pytest.mark.parametrize("check", mark_conformance_checks(conformance.list_applicable_checks(Netns())))
+@pytest.mark.parametrize(
+    "check",
+    mark_conformance_checks(conformance.list_applicable_checks(Netns()), is_nightly=is_not_about_links),
+)
 def test_it_conforms_without_bridge(check, runner, lent, tmp_path):
     runner.run(check(Netns() if check.closes_cluster else lent, tmp_path))
 

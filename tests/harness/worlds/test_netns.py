@@ -24,6 +24,7 @@ from splitbrain.harness.worlds.netns.cluster import Netns, NetnsCluster
 from splitbrain.harness.worlds.node import init
 from splitbrain.harness.worlds.real.cluster import CLOCK_CAPABILITIES
 from splitbrain.harness.worlds.real.disk_faults import DISK_CAPABILITIES
+from tests.harness.worlds.conformance_cases import mark_conformance_checks
 from tests.harness.worlds.lent import Lent
 from tests.support.privileges import CAPABLE, require_clock_faults, require_root
 
@@ -53,7 +54,10 @@ def lent() -> Iterator[Callable[[conformance.ConformanceCheck, Path], None]]:
 
 
 @pytest.mark.parametrize(
-    "check", conformance.list_applicable_checks(Netns(), CLOCK_CAPABILITIES | RESET_CAPABILITIES), ids=str
+    "check",
+    mark_conformance_checks(
+        conformance.list_applicable_checks(Netns(), CLOCK_CAPABILITIES | RESET_CAPABILITIES)
+    ),
 )
 def test_it_conforms(
     check: conformance.ConformanceCheck,

@@ -24,6 +24,7 @@ from splitbrain.harness.worlds.conformance.suite import PATIENCE_SECONDS, ProbeC
 from splitbrain.harness.worlds.docker.adopted import AdoptedCluster, find_containers
 from splitbrain.harness.worlds.docker.cluster import Docker
 from splitbrain.harness.worlds.docker.engine import Engine
+from tests.harness.worlds.conformance_cases import mark_conformance_checks
 from tests.harness.worlds.docker.adopted_probes import BESIDE, CONTAINERS, NETWORK, NODES, LentAdopted, start
 from tests.harness.worlds.docker.conftest import OnTheEnginesMachine
 from tests.harness.worlds.docker.private_engine import PrivateEngine
@@ -65,11 +66,10 @@ def lent(probes: None, on_the_engines_machine: OnTheEnginesMachine) -> Iterator[
 
 @pytest.mark.parametrize(
     "check",
-    [
-        pytest.param(one, id=one.name, marks=() if one.name in IN_CI else pytest.mark.nightly)
-        for one in conformance.list_applicable_checks(Docker())
-        if one.name not in OURS
-    ],
+    mark_conformance_checks(
+        [one for one in conformance.list_applicable_checks(Docker()) if one.name not in OURS],
+        is_nightly=lambda check: check.name not in IN_CI,
+    ),
 )
 def test_it_conforms(
     check: conformance.ConformanceCheck,

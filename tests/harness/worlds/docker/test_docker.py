@@ -22,6 +22,7 @@ from splitbrain.harness.worlds.links.reset import RESET_CAPABILITIES
 from splitbrain.harness.worlds.netns.cluster import Netns
 from splitbrain.harness.worlds.real.cluster import CLOCK_CAPABILITIES
 from splitbrain.harness.worlds.resources import RESOURCE_CAPABILITIES
+from tests.harness.worlds.conformance_cases import mark_conformance_checks
 from tests.harness.worlds.docker.conftest import OnTheEnginesMachine
 from tests.harness.worlds.docker.private_engine import PrivateEngine
 from tests.harness.worlds.docker.runs import ROOT, clean, cuts, kill_harness, run_suite
@@ -56,10 +57,11 @@ def lent(on_the_engines_machine: OnTheEnginesMachine) -> Iterator[Lent]:
 
 @pytest.mark.parametrize(
     "check",
-    conformance.list_applicable_checks(
-        Docker(), CLOCK_CAPABILITIES | RESOURCE_CAPABILITIES | RESET_CAPABILITIES
+    mark_conformance_checks(
+        conformance.list_applicable_checks(
+            Docker(), CLOCK_CAPABILITIES | RESOURCE_CAPABILITIES | RESET_CAPABILITIES
+        )
     ),
-    ids=str,
 )
 def test_it_conforms(
     check: conformance.ConformanceCheck,

@@ -10,10 +10,11 @@ from splitbrain.harness.worlds import SetupError, conformance
 from splitbrain.harness.worlds.docker import images
 from splitbrain.harness.worlds.docker.cluster import Docker
 from splitbrain.harness.worlds.docker.engine import Engine
+from tests.harness.worlds.conformance_cases import is_not_about_links, mark_conformance_checks
 from tests.harness.worlds.docker.adopted_probes import LentAdopted
 from tests.harness.worlds.docker.runs import ROOT, clean, cuts
 from tests.harness.worlds.lent import Lent
-from tests.harness.worlds.refused_families import mark_conformance_checks, refuse_families, require_family
+from tests.harness.worlds.refused_families import refuse_families, require_family
 from tests.harness.worlds.request_cases import CASES, Pair
 
 CHECKS = conformance.list_applicable_checks(Docker())
@@ -93,6 +94,6 @@ def lent(run):
     run(world.end())
 
 
-@pytest.mark.parametrize("check", mark_conformance_checks(CHECKS))
+@pytest.mark.parametrize("check", mark_conformance_checks(CHECKS, is_nightly=is_not_about_links))
 def test_it_conforms(check, run, lent, tmp_path):
     run(check(Docker() if check.closes_cluster else lent, tmp_path))

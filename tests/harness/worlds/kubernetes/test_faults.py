@@ -12,6 +12,7 @@ import pytest
 from splitbrain.harness.worlds import Exit, SetupError, Shape, conformance
 from splitbrain.harness.worlds.conformance.suite import ALL_LINKS, NODES, ProbeClient
 from splitbrain.harness.worlds.kubernetes.world import Kubernetes
+from tests.harness.worlds.conformance_cases import mark_conformance_checks
 from tests.harness.worlds.kubernetes.objects import (
     PROBE,
     create_world,
@@ -96,8 +97,7 @@ def run_check(opened, kubernetes):
 
 @pytest.mark.parametrize(
     "check",
-    [one for one in CHECKS if one.name not in INAPPLICABLE],
-    ids=str,
+    mark_conformance_checks(one for one in CHECKS if one.name not in INAPPLICABLE),
 )
 def test_it_conforms(run_check, check):
     run_check(check.body)

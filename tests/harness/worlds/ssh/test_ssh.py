@@ -18,6 +18,7 @@ from splitbrain.harness.worlds.netns.cluster import Netns
 from splitbrain.harness.worlds.real.cluster import CLOCK_CAPABILITIES
 from splitbrain.harness.worlds.ssh import hosts
 from splitbrain.harness.worlds.ssh.cluster import CAPABILITIES, SHAPE_CAPABILITIES, SshCluster
+from tests.harness.worlds.conformance_cases import mark_conformance_checks
 from tests.harness.worlds.lent import Lent
 from tests.harness.worlds.ssh.conftest import Run, until, world
 from tests.harness.worlds.ssh.lab import STRANGER, USER, Lab
@@ -34,7 +35,7 @@ CHECKS = [
 """Every kernel has something that shapes links: here it is netfilter's queues, or netem."""
 
 
-@pytest.mark.parametrize("check", [one for one in CHECKS if not one.closes_cluster], ids=str)
+@pytest.mark.parametrize("check", mark_conformance_checks(one for one in CHECKS if not one.closes_cluster))
 def test_it_conforms(check: conformance.ConformanceCheck, lent: Lent, run: Run, tmp_path: Path) -> None:
     run(check(lent, tmp_path))
 
