@@ -19,6 +19,19 @@ If one fault has times, all get a track. Times come from:
 
 Among turns, the kinds that restart nodes come first, whatever the order of `--nemesis`. A restart would
 repair what another kind has broken, so it may follow that kind only after a whole recovery phase.
+
+A turn that hits the leader lasts until the takeover, and a few seconds more. Any other turn has a drawn
+length, which the restart of its nodes prolongs. The first target of a kind without named targets is the
+leader. For `partition` it is `succession`: two cuts, of the leader and then of its successor. No turn starts
+that would not fit into the time limit, so a run often ends with some seconds without a fault.
+
+The tracks of a fault without given times may miss what a turn would have shown. After the time limit and a
+heal, the run then adds a turn:
+
+- on the leader, if the fault may hit it, and no poll has named a second leader during any such fault. An
+  election takes proconsul 1 to 2 seconds, or longer on slow links.
+- that outlasts the failure detector, for the workloads that test one: `gossip`, `services`, `failover`,
+  `agent`, `tokens` and `leases`. Its bound is 8 seconds or more, so a short run always needs this turn.
 """
 
 from __future__ import annotations
