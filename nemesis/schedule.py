@@ -8,8 +8,9 @@ new leader. A workload may ask for every second fault to be long. The others are
 last one, so that the system also has to undo a reaction that it has only begun. The leader is always among
 the targets, and no target repeats before all have been used.
 
-If two faults at once would leave no majority, the kinds of fault alternate, provided that each gets a slot.
-Operators' actions, and faults that spare the majority, come at any time.
+On real processes with fewer than five nodes, two faults at once would leave no majority. There the kinds of
+fault alternate, provided that each gets a slot. Operators' actions, and faults that spare the majority, come
+at any time. On more nodes, whatever their roles, and in the simulator, each kind has a fault in every slot.
 
 With `--fault-duration`, each fault lasts about that long and starts anywhere in its slot. The kinds do not
 alternate then, so they overlap by chance.

@@ -25,13 +25,13 @@ length, which the restart of its nodes prolongs. The first target of a kind with
 leader. For `partition` it is `succession`: two cuts, of the leader and then of its successor. No turn starts
 that would not fit into the time limit, so a run often ends with some seconds without a fault.
 
-The tracks of a fault without given times may miss what a turn would have shown. After the time limit and a
-heal, the run then adds a turn:
+Drawn tracks may miss what a turn would have shown. After the time limit and a heal, the run then adds one of
+these turns. It adds neither to a fault whose times the user has given.
 
-- on the leader, if the fault may hit it, and no poll has named a second leader during any such fault. An
-  election takes proconsul 1 to 2 seconds, or longer on slow links.
-- that outlasts the failure detector, for the workloads that test one: `gossip`, `services`, `failover`,
-  `agent`, `tokens` and `leases`. Its bound is 8 seconds or more, so a short run always needs this turn.
+- A turn on the leader, if the fault may hit it, and no poll has named a second leader during any such fault.
+  An election takes proconsul 1 to 2 seconds, or longer on slow links.
+- A turn that outlasts the failure detector, if the workload tests one, as `gossip` does, and no fault has
+  lasted that long. proconsul's detector takes up to 18 seconds.
 """
 
 from __future__ import annotations
@@ -110,8 +110,8 @@ class Scheduler:
             # Each fault of the plan has one turn. The time limit is only their bound.
             return [self._lead_in, turns.take_planned_turns]
         if self._test.nemesis.has_overlaps:
-            # The kinds can be active together and leave a majority, as on five or more nodes. Each has its
-            # turns alone. After a whole recovery phase they overlap, usually well past the time limit.
+            # The run has five or more nodes, or its kinds spare the majority. Each kind has its turns
+            # alone. After a whole recovery phase they overlap, usually well past the time limit.
             return [self._lead_in, turns.take_owed_turns, turns.await_recovery, self._overlap_tracks]
         return [self._lead_in, turns.take_owed_turns, turns.take_further_turns, self._run_to_time_limit]
 
