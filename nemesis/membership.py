@@ -274,6 +274,16 @@ def list_membership_limits(system: object) -> set[str]:
     return {NO_HAND_OVER} if is_limited else set()
 
 
+def _select_other_changes(
+    changes: Sequence[Any], words: Sequence[str], nodes: Sequence[str]
+) -> Sequence[Any]:
+    """Return the changes that are named beside `add` or `remove`."""
+    try:
+        return select_targets(changes, words) if words else ()
+    except UnknownTarget as error:
+        raise UnknownTarget(f"{error}, and the members and spare nodes {', '.join(nodes)}") from None
+
+
 def build_membership_offer(options: NemesisOptions, random: Random) -> Offer:
     """Return the nemesis and targets for membership changes."""
     nodes, capabilities = options.node_count, options.capabilities
@@ -281,7 +291,10 @@ def build_membership_offer(options: NemesisOptions, random: Random) -> Offer:
     if NO_HAND_OVER not in capabilities:
         specifications.append(["one", "hand-over"])
     elif "hand-over" in options.words:
-        raise UnknownTarget("the system cannot hand its leadership over; leave `hand-over` out")
+        raise UnknownTarget(
+            "the system cannot hand its leadership over; leave `hand-over` out, or add `hand_over` to a "
+            "system file's [membership]"
+        )
     if "identity" in capabilities:
         specifications += [["one", "rename"], ["one", "move"]]
         specifications += [[target, one] for one, target in ONLY_BY_NAME.items() if one in options.words]
@@ -293,7 +306,7 @@ def build_membership_offer(options: NemesisOptions, random: Random) -> Offer:
     if resizes := resizing.list_specifications(named, options.nodes):
         # A target that is named beside these changes is theirs, and selects no other change.
         others = [word for word in named if word not in RESIZES and not any(word in one for one in resizes)]
-        specifications = [*resizes, *(select_targets(specifications, others) if others else ())]
+        specifications = [*resizes, *_select_other_changes(specifications, others, options.nodes)]
         options = replace(options, words=(), narrows=False)
         always = resizes[0]
     reorder = resizing.alternate if RESIZES.issubset(named) else None

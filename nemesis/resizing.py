@@ -28,8 +28,10 @@ from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.test import Environment
 from splitbrain.nemesis import effects, targets
 
-_SECONDS_ALONE, _SECONDS_AMID_FAULTS = 35.0, 8.0
-"""How long one operation tries. Another fault may prevent the change for as long as it lasts."""
+_CHANGE_SECONDS = 35.0
+"""How long one operation tries, unless the system may need longer to recover."""
+_SECONDS_WITHOUT_MAJORITY = 8.0
+"""The same while other faults leave no majority, and so prevent the change for as long as they last."""
 _RETRY_SECONDS = 0.25
 _RESTART_SECONDS = 5.0
 """How long an undecided node stays down after its own exit. The others may need its vote for the change."""
@@ -76,7 +78,9 @@ class Resizer:
         roster, random = environment.roster, environment.random
         if environment.victims is not None:
             named = [*environment.victims]
-            if change == REMOVE or not all(map(roster.is_present, named)):
+            # In an entry with both changes, the members that it names are for its removals.
+            is_for_removals = self._alternates and all(map(roster.is_present, named))
+            if change == REMOVE or not is_for_removals:
                 return named, {}
         elif target in environment.cluster.nodes:
             return [target], {}
@@ -112,7 +116,8 @@ def _explain_impossible(environment: Environment, node: str, change: str) -> str
     roster = environment.roster
     standing = roster.get_standing(node)
     if change == ADD:
-        return "" if standing == "absent" else f"{node} is not a spare node"
+        spares = ", ".join(roster.list_nodes("absent")) or "none"
+        return "" if standing == "absent" else f"{node} is not a spare node (spare: {spares})"
     if standing != "member":
         return f"{node} is not a member"
     return "" if len(roster.list_nodes("member")) > 1 else f"{node} is the last member"
@@ -154,8 +159,7 @@ async def _decide(environment: Environment, begun: float) -> str:
                 continue
             except (Refused, Indeterminate, OSError) as error:
                 why = str(error) or "no answer in time"
-        seconds = _SECONDS_AMID_FAULTS if environment.active.effects else _SECONDS_ALONE
-        if loop.time() - begun >= seconds:
+        if loop.time() - begun >= _compute_patience_seconds(environment):
             verb = "removed" if roster.get_standing(node) == "leaving" else "added"
             return f"{node} may or may not have been {verb}: {why}"
         if environment.cluster.is_process_running(node):
@@ -164,6 +168,16 @@ async def _decide(environment: Environment, begun: float) -> str:
             await effects.restart_nodes(environment, [node])
         await asyncio.sleep(_RETRY_SECONDS)
     return ""
+
+
+def _compute_patience_seconds(environment: Environment) -> float:
+    state, members = environment.active.state, environment.roster.list_nodes("member")
+    running = [node for node in members if node not in state.down and node not in state.paused]
+    for node in running:
+        reached = [other for other in running if state.cut.isdisjoint([(node, other), (other, node)])]
+        if 2 * len(reached) > len(members):
+            return max(_CHANGE_SECONDS, environment.system.get_max_recovery_seconds(environment.options))
+    return _SECONDS_WITHOUT_MAJORITY
 
 
 async def _take_step(environment: Environment, node: str) -> None:

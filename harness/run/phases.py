@@ -176,8 +176,6 @@ class PhaseRunner:
         """Whether the run may send more operations. A replay and crash images have fixed ones."""
         nemesis = test.nemesis.nemesis
         self._interactive = nemesis if isinstance(nemesis, InteractiveNemesis) else None
-        if self._interactive is not None:
-            self._interactive.attach(environment, self.stop, self.driver.now)
 
     @property
     def test(self) -> Test:
@@ -220,6 +218,8 @@ class PhaseRunner:
             if self.test.resumption is not None:
                 self._adopt_history(self.test.resumption.events)
             on_start()
+            if self._interactive is not None:  # only now, because its test reads the history's clock at once
+                self._interactive.attach(self.environment, self.stop, self.driver.now)
             await self._run_phases_and_clean_up()
 
     def _adopt_history(self, events: Sequence[Op]) -> None:
@@ -382,8 +382,7 @@ class PhaseRunner:
     def _report_changes_of_size(self) -> None:
         undecided = self.roster.list_undecided()
         for node in undecided:
-            message = f"The system never confirmed the addition or removal of {node}, even after the heal."
-            self.problems.add("doubt", message, code="undecided-member", node=node)
+            changes_of_size.report_undecided_change(node, self.injector.build_history(), self.problems)
         has_failed = self.driver.has_failed or self._cycle.has_failed_to_recover
         if self._takes_turns and not (undecided or has_failed):
             changes_of_size.report_missing_changes(self.test, self.injector.build_history(), self.problems)

@@ -86,6 +86,14 @@ class ScriptedCluster:
         """The names of the nodes. After `membership:add` or `membership:remove`, those of the members."""
         return self._session.present_test.nodes
 
+    @property
+    def saved(self) -> dict[str, Any]:
+        """The values that a system file's `setup` has saved, such as a token for your own client library."""
+        system, environment = self._session.test.system, self._session.faults.environment.result()
+        if not isinstance(system, DescribedSystem):
+            return {}
+        return system.get_saved_values(environment.cluster, environment.options)
+
     def __repr__(self) -> str:
         return "cluster"
 
@@ -127,7 +135,8 @@ class ScriptedCluster:
         "clock:n1[by=2h]" or "membership:replace:n3". The seed decides what it leaves open. `nodes` of the
         result has the victims, or a partition's smallest side. Raises ValueError if the text is wrong, or if
         the cluster cannot have the fault. One that has no effect fails the test, unless it has
-        `optional=true`.
+        `optional=true`. An addition or removal of a member that the system does not confirm raises
+        InjectionError, unless it has that key.
 
         The target `client` is the test itself: "partition:client", "network:client:latency" or
         "request:reset:client". It has all connections of `client`, `request` and `address`, and of the load.
@@ -360,7 +369,10 @@ class ScriptedCluster:
             ) from None
 
     def run(self, node: str, *argv: str, timeout: float = 10.0) -> CommandResult:
-        """Run a command on the node, and return its exit code and output."""
+        """Run a command on the node, and return its exit code and output.
+
+        It gets neither the placeholders nor the `env` of a system file.
+        """
         __tracebackhide__ = True
         host = self._find_host(node)
         self._session.checks.has_other_access = True
@@ -447,6 +459,7 @@ class ScriptedCluster:
 
         A `body` other than bytes is sent as JSON. `port` defaults to the system's. Raises `Refused` if the
         request was not sent, and `Indeterminate` if no response arrived. The request's body is not stored.
+        It has only the given `headers`, and not those of a system file's `[http]`.
         The response has `status`, `headers` and `body`, and the methods `text()` and `json()`.
         """
         __tracebackhide__ = True
@@ -582,6 +595,8 @@ class ScriptedCluster:
         for node in nodes:
             if node not in self._session.test.nodes + self._session.test.options.spares:
                 hint = "; to pass several, put * before the list" * isinstance(node, list | tuple | set)
+                if node == "leader":
+                    hint = "; cluster.leader() returns the leader's name"
                 raise ValueError(f"there is no node {node!r}, only {', '.join(self.nodes)}{hint}")
 
 

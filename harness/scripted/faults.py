@@ -7,11 +7,11 @@ import threading
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Self
+from typing import Any, Self
 
 from msgspec import structs
 
-from splitbrain.harness.faults.kinds import KILL, PAUSE, FaultKind
+from splitbrain.harness.faults.kinds import KILL, MEMBERSHIP, PAUSE, FaultKind, decode_record
 from splitbrain.harness.faults.operations import is_fault_start
 from splitbrain.harness.faults.plan import Links, NemesisError, PlannedFault
 from splitbrain.harness.scripted.fault_text import CLIENT_FAULT, build_nemesis
@@ -144,7 +144,21 @@ class InjectedFaults:
         self.active.append(
             injection := Injection(owner, series.kind, series.key, list_victims(done), nemesis)
         )
+        if series.kind.changes_members and not series.fault.is_optional:
+            _require_change_of_size(done)
         return injection.nodes
+
+
+def _require_change_of_size(completion: Any) -> None:
+    """Raise InjectionError unless an addition or removal is confirmed. The test's next step relies on it."""
+    __tracebackhide__ = True
+    record = decode_record(MEMBERSHIP.name, completion)
+    if record.members is None:  # another change, such as `replace`
+        return
+    if record.undecided:
+        raise InjectionError(f"{record.note}. To go on without waiting for it, add [optional=true]")
+    if not record.nodes:
+        raise InjectionError(f"the members have not changed: {record.note}")
 
 
 def _advise_declaration(text: str) -> str:

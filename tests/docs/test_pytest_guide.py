@@ -21,7 +21,7 @@ def list_blocks(page, language="python"):
     return re.findall(rf"^```{language}\n(.*?)^```", page.read_text(), re.M | re.S)
 
 
-REDIS, KAZOO, MACHINE, PROMISE = list_blocks(GUIDE)
+REDIS, RESIZE, KAZOO, MACHINE, PROMISE = list_blocks(GUIDE)
 SHARED = """
 import pytest
 
@@ -46,6 +46,10 @@ def test_the_others_outlive_a_freeze(shared, node):
 def run_example(directory, source, *options):
     (directory / "test_it.py").write_text(source)
     return run([*PYTEST, "test_it.py", *options], directory).stdout
+
+
+def test_the_cluster_grows_and_shrinks(tmp_path):
+    assert "1 passed" in run_example(tmp_path, RESIZE, "--world=sim")
 
 
 def extract_example(owner):

@@ -1,5 +1,6 @@
 """`membership:add` and `membership:remove`, on simulated proconsul."""
 
+import asyncio
 import json
 from functools import partial
 
@@ -9,6 +10,8 @@ import splitbrain
 from splitbrain import Refused
 from splitbrain.harness import assembly
 from splitbrain.harness.campaigns.hunt.space import build_trial_space
+from splitbrain.harness.faults.kinds.narration import Narration
+from splitbrain.harness.faults.kinds.operators import MembershipRecord
 from splitbrain.harness.faults.members import list_member_changes
 from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.history import COMPARE
@@ -17,6 +20,7 @@ from splitbrain.harness.scenarios import files
 from splitbrain.harness.scenarios.scenario import simulate, simulate_seed
 from splitbrain.harness.simulation.seeds import SweepPlan
 from splitbrain.harness.systems.proconsul.adapter import Proconsul
+from splitbrain.harness.worlds import InjectionError
 from tests.support.commands import ROOT
 from tests.support.hunt_trials import draw_trial
 
@@ -54,6 +58,19 @@ class AnswersAfterRemoval(Proconsul):
 class NeverAdmits(Proconsul):
     async def admit_node(self, cluster, options, node):
         raise Refused("not yet")
+
+
+class AdmitsSlowly(Proconsul):
+    """A system that promotes a new member only after it has been stable for 15 seconds."""
+
+    due = None
+
+    async def admit_node(self, cluster, options, node):
+        now = asyncio.get_running_loop().time()
+        self.due = self.due or now + 15
+        if now < self.due:
+            raise Refused("not yet")
+        await super().admit_node(cluster, options, node)
 
 
 def build_spec(nemesis, *words, workload="register"):
@@ -122,7 +139,57 @@ def test_a_wrong_answer_of_a_removed_node_is_a_failure():
 def test_a_change_that_is_never_confirmed_is_no_pass():
     played = play("membership:add:n4[start=1 duration=1]", f"--system={__name__}:NeverAdmits", "--rate=5")
     assert played.results.outcome == "unknown"
-    assert "undecided-member" in [problem.code for problem in played.results.problems]
+    [problem] = [one for one in played.results.problems if one.code == "undecided-member"]
+    assert "n4 may or may not have been added: not yet" in problem.message
+
+
+def test_a_scripted_test_waits_for_a_slow_addition_while_a_minority_is_down(start):
+    with start(system=f"{__name__}:AdmitsSlowly") as cluster:
+        cluster.client("n1").write("x", 1)
+        with cluster.kill("n3"), cluster.fault("membership:add:n4"):
+            assert "n4" in cluster.nodes
+
+
+def test_a_scripted_test_does_not_go_on_after_an_unconfirmed_change(start, tmp_path):
+    with (
+        pytest.raises(InjectionError, match="n4 may or may not have been added: not yet"),
+        start(system=f"{__name__}:NeverAdmits") as cluster,
+    ):
+        cluster.fault("membership:add:n4")
+    assert json.loads((tmp_path / "latest/verdicts.json").read_text())["outcome"] == "unknown"
+
+
+@pytest.mark.parametrize("target", ["n2", "leader"])
+def test_no_spare_node_is_added_in_place_of_a_named_member(start, target):
+    with (
+        pytest.raises(InjectionError, match=r"n\d is not a spare node \(spare: n4, n5\)"),
+        start() as cluster,
+    ):
+        cluster.leader()
+        cluster.fault(f"membership:add:{target}")
+    assert cluster.nodes == ("n1", "n2", "n3")
+
+
+def test_an_unknown_node_is_refused_with_the_spare_nodes():
+    with pytest.raises(NemesisError, match=r"no target 'n6'; .*spare nodes n1, n2, n3, n4, n5"):
+        play("membership:add:n6")
+
+
+def test_the_report_of_a_removal_does_not_await_the_removed_node(tmp_path):
+    options = {"world": "sim", "nodes": 3, "seed": 1, "store": tmp_path, "workload": "register"}
+    with (
+        splitbrain.start_cluster(**options, faults=["membership:add"]) as cluster,
+        cluster.fault("membership:remove:n3"),
+    ):
+        cluster.sleep(3)
+    page = (tmp_path / "latest/report.html").read_text()
+    assert "n3 removed" in page
+    assert "not seen to serve again" not in page
+
+
+def test_a_change_of_two_nodes_names_the_one_that_is_unconfirmed():
+    record = MembershipRecord(change="add", nodes=("n4", "n5"), undecided=("n5",))
+    assert record.narrate(Narration()) == "n4 was added to the cluster, and the addition of n5 began"
 
 
 def test_a_change_without_a_quorum_is_finished_after_the_heal(start):
@@ -130,7 +197,7 @@ def test_a_change_without_a_quorum_is_finished_after_the_heal(start):
         cluster.client("n1").write("x", 1)
         with cluster.fault("membership:remove:n3"):
             pass
-        with cluster.kill("n2"), cluster.fault("membership:add:n4"):
+        with cluster.kill("n2"), cluster.fault("membership:add:n4[optional=true]"):
             assert cluster.nodes == ("n1", "n2")
         with cluster.fault("membership:add:n5"):
             assert cluster.nodes == ("n1", "n2", "n4", "n5")

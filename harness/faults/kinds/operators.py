@@ -132,7 +132,13 @@ class MembershipRecord(ActionRecord, frozen=True, kw_only=True):
         if self.done == ():
             return f"an attempt to {self.describe_step()} failed"
         if self.undecided:
-            return f"an attempt to {self.describe_step()} began"
+            noun = "addition" if change == ADD else "removal"
+            begun = f"the {noun} of {join_words(self.undecided)} began"
+            confirmed = tuple(node for node in self.aimed_nodes if node not in self.undecided)
+            if not confirmed:
+                return begun
+            earlier = msgspec.structs.replace(self, nodes=confirmed, undecided=())
+            return f"{earlier.narrate(narration)}, and {begun}"
         return self._fill(_CHANGES[change][1], narration)
 
     def describe_step(self) -> str | None:

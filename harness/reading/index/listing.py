@@ -116,7 +116,11 @@ class ListedFailure:
             return standing.mismatch
         if entry := self._find_entry_with_other_needs(kept):
             return describe_other_needs(entry)
-        return "It stays red until it is fixed or kept." if self.is_unresolved else ""
+        if not self.is_unresolved:
+            return ""
+        if self._is_of_pytest:
+            return "It stays red until it is fixed, or its test is marked with xfail."
+        return "It stays red until it is fixed or kept."
 
     def _find_entry_with_other_needs(self, kept: Sequence[KeptRecord]) -> KeptRecord | None:
         return find_entry_with_other_needs((one for one in kept if one.system == self.system), self.standing)

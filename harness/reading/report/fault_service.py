@@ -21,7 +21,7 @@ import numpy as np
 from splitbrain.checkers.service_account import NEVER_NS, SUCCESS, Attempts, Service
 from splitbrain.checkers.service_record import select_requests
 from splitbrain.harness.faults.kinds import get_fault_kind
-from splitbrain.harness.faults.members import list_member_changes
+from splitbrain.harness.faults.members import find_former_members, list_member_changes
 from splitbrain.harness.history import History
 from splitbrain.harness.reading.report.fault_spans import FaultSpan
 from splitbrain.harness.reading.report.formatting import describe_side, format_duration, format_seconds
@@ -58,6 +58,7 @@ class FaultService:
         }
         self._starts = [*(span.begin for span in spans if not span.has_missed), math.inf]
         self._has_resized = bool(run.history and list_member_changes(run.history))
+        self._former_members = find_former_members(run.history) if run.history else set()
         self._is_routed = run.leadership.has_routing_clients
 
     def list_sides(self, span: FaultSpan, stored: Sequence[Mapping[str, Any]]) -> list[Side]:
@@ -96,7 +97,7 @@ class FaultService:
             clauses.append(
                 f"{join_nodes([*returns])} served again {when}{_describe_delay(span, at, next_start)})"
             )
-        if missing := [node for node in stopped if node not in returns]:
+        if missing := [node for node in stopped if node not in returns and node not in self._former_members]:
             later = self._requests.between(end_ns).on_nodes(missing)
             count = int((later.ended_ns < min(next_start * 1e9, NEVER_NS)).sum())
             proof = f": none of the next {count:,} requests succeeded" * (count >= _REQUESTS_MIN)

@@ -85,14 +85,16 @@ class DescribedSystem(WithServices, WithClients, WithGuarantees):
         """Return sentences that name the actions which this run has not begun, and how to try them."""
         return describe_untried_actions(self.description, self.get_context(cluster, options).tried)
 
+    def get_saved_values(self, cluster: Cluster, options: Options) -> dict[str, Any]:
+        """Return what the actions have saved, without the values of environment variables."""
+        saved = self.get_context(cluster, options).saved
+        return {name: one for name, one in saved.items() if name not in self.description.variables}
+
     def export_state(self, cluster: Cluster, options: Options) -> dict[str, Any]:
         """Return what the set-up has learned, without the values of environment variables."""
-        saved, replicas = (
-            self.get_context(cluster, options).saved,
-            self._get_launcher(cluster, options).replicas,
-        )
+        replicas = self._get_launcher(cluster, options).replicas
         state = {
-            "saved": {name: one for name, one in saved.items() if name not in self.description.variables},
+            "saved": self.get_saved_values(cluster, options),
             "replicas": {host: {**one.get_saved_values()} for host, one in replicas.items()},
             "startup_seconds": self._startup_seconds,
             "doubts": self.get_context(cluster, options).doubts.export_state(),

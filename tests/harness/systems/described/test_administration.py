@@ -255,3 +255,10 @@ def test_a_node_is_added_and_another_removed_with_the_actions_of_a_replacement(r
         with cluster.fault("membership:add:n4"):
             cluster.wait_until(lambda: "4 n2,n3,n4 --ticket=ticket-n4" in cluster.log("n4"))
     assert (tmp_path / "members").read_text().split() == ["n2", "n3", "n4"]
+
+
+def test_a_scripted_test_reads_what_the_setup_has_saved(real_processes, tmp_path):
+    setup = """setup = { command = "echo s3cr3t-t0ken", save = { token = "" } }\nnodes = 1"""
+    (tmp_path / "s.toml").write_text(NODE + setup)
+    with start_cluster(system=str(tmp_path / "s.toml"), store=tmp_path / "store") as cluster:
+        assert cluster.saved == {"token": "s3cr3t-t0ken"}
