@@ -37,11 +37,12 @@ from splitbrain.harness.run.harm_watch import HarmWatch
 from splitbrain.harness.run.injection import FaultInjector
 from splitbrain.harness.run.interpreter import PATIENCE, Interpreter
 from splitbrain.harness.run.live_service import LiveService
-from splitbrain.harness.run.pacing import pace_clients
+from splitbrain.harness.run.pacing import has_crowd, pace_clients
 from splitbrain.harness.run.problems import Problems
 from splitbrain.harness.run.recorder import Recorder
 from splitbrain.harness.run.recovery import RecoveryPhase
 from splitbrain.harness.run.scheduler import Scheduler
+from splitbrain.harness.run.throttle import Throttle
 from splitbrain.harness.run.turns import TurnTaker
 from splitbrain.harness.store.signatures import DIVERGED
 from splitbrain.harness.systems.declared import find_longest_recovery
@@ -121,6 +122,7 @@ class PhaseRunner:
         """When the last outage of the latest recovery ended."""
         self._change_ns = 0
         """When a fault last started or ended."""
+        self._throttle: Throttle | None = None
         self._setbacks: list[aftermath.ClockSetback] = []
         interpreter = Interpreter(
             concurrency=test.concurrency,
@@ -247,6 +249,8 @@ class PhaseRunner:
             unfinished = self.injector.list_unfinished_operations()
             self.injector.close()
             self._restarts.close()
+            if self._throttle is not None:
+                self._throttle.close()
             await self.driver.interpreter.close()
             for begun in unfinished if self.problems.has_kind("violation") else ():
                 recorder.record(
@@ -434,7 +438,9 @@ class PhaseRunner:
         source = test.workload.generator(test)
         if isinstance(test.cluster_observer, FollowsWorkload):
             source = test.cluster_observer.follow_workload(source)
-        paced = pace_clients(test, source, lambda: self._change_ns)
+        if has_crowd(test) and not test.is_simulated:
+            self._throttle = Throttle()
+        paced = pace_clients(test, source, lambda: self._change_ns, self._throttle)
         if isinstance(test.workload, ObservesFaults) and (reads := test.workload.build_observations(test)):
             return gen.any_of(reads, paced)
         return paced

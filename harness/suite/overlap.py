@@ -10,6 +10,7 @@ Rules
 4. A worker that stalls makes its run `unknown`.
 5. The main job's seeds have a worker on each core, beside the runs. They go on until those are about to end.
    The runs start after the first seeds, which find most mistakes, and sooner if they have the cores alone.
+   On slow cores, they start after nearly all required seeds.
 6. Under `-x`, the first failure cuts off all runs, whichever test pytest has reached. The remaining tests
    then only report: a run that had failed too fails its test, and one that was cut off skips it.
 """
@@ -17,6 +18,7 @@ Rules
 from __future__ import annotations
 
 import sys
+import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
 from itertools import takewhile
@@ -46,6 +48,10 @@ from splitbrain.harness.worlds.guarded import open_guarded_directory
 _POLL_SECONDS = 0.1
 _TURNS_BEFORE_RUNS = 8
 """Half of the required turns. The others fill the time in which the runs wait for elections."""
+_TURNS_BEFORE_RUNS_ON_SLOW_CORES = 16
+"""Nearly all required turns. Slow cores have no time to fill, and clusters that starve only take longer."""
+_SLOW_TURNS_SECONDS = 14.0
+"""The cores count as slow if the first turns take longer."""
 _MAIN_JOB_RUNS_PER_CORE = 3
 """One of its runs takes whatever processor time is left, so the measured load would admit no other."""
 
@@ -107,6 +113,8 @@ class OverlappingRuns:
         self.is_interrupted = False
         self._run_count = len(jobs)
         self._seeds = seeds
+        self._began = time.monotonic()
+        self._are_cores_slow = False
         self._waiting_seeds = self._divide_seeds(seeds) if seeds else []
         self._ended_seeds: list[JobResult[SeedJob]] = []
 
@@ -241,7 +249,10 @@ class OverlappingRuns:
     def _do_seeds_go_first(self) -> bool:
         running = self._list_running(SeedJob)
         turns = sum(len(one.updates) for one in (*running, *self._ended_seeds))
-        return bool(running) and turns < _TURNS_BEFORE_RUNS
+        if turns < _TURNS_BEFORE_RUNS:
+            self._are_cores_slow = time.monotonic() - self._began > _SLOW_TURNS_SECONDS
+        needed = _TURNS_BEFORE_RUNS_ON_SLOW_CORES if self._are_cores_slow else _TURNS_BEFORE_RUNS
+        return bool(running) and turns < needed
 
     def _start(self, job: RunJob | SeedJob) -> None:
         output = self._directory / str(len(self._outputs))
