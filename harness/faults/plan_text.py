@@ -16,7 +16,7 @@ from decimal import Decimal
 from difflib import get_close_matches
 from typing import Any, TypeVar
 
-from splitbrain.harness.faults.kinds import GOROUTINE, KINDS, REQUEST, get_fault_kind
+from splitbrain.harness.faults.kinds import KINDS, get_fault_kind
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
 from splitbrain.harness.faults.names import suggest_kind
 from splitbrain.harness.faults.plan import (
@@ -96,7 +96,7 @@ def _has_combined_words(head: str) -> bool:
     if sum("=" in word for word in words) > 1:
         return False  # parameters are joined by `+`, as the nemesis's error says
     # These nemeses split an option's word themselves, or take it as a name.
-    return not (KINDS[name] in (REQUEST, GOROUTINE) or KINDS[name].has_adapter_variants)
+    return not (KINDS[name].reads_own_words or KINDS[name].has_adapter_variants)
 
 
 def read_faults(tables: Sequence[Mapping[str, Any]]) -> FaultPlan:

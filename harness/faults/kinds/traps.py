@@ -472,6 +472,7 @@ GOROUTINE = FaultKind(
     drawn="on request",
     needs=frozenset({"goroutine hold"}),
     targets_internals=True,
+    reads_own_words=True,
     record_type=GoroutineRecord,
 )
 REQUEST = FaultKind(
@@ -483,6 +484,7 @@ REQUEST = FaultKind(
     drawn="for applications",
     needs=frozenset({"request faults"}),
     hits_requests=True,
+    reads_own_words=True,
     record_type=RequestRecord,
     choose_variant=_choose_request,
 )
