@@ -68,6 +68,7 @@ def start_browser() -> Iterator[Chrome]:
         options.set_capability("goog:loggingPrefs", {"browser": "ALL", "performance": "ALL"})
         driver = Chrome(options=options, service=Service(shutil.which("chromedriver")))
         try:
+            driver.set_script_timeout(100)  # beside other tests, a large page's layout can take over 30 s
             yield driver
         finally:
             driver.quit()
