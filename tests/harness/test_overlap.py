@@ -96,3 +96,16 @@ def test_the_latest_run_is_the_one_at_which_the_session_has_stopped(tmp_path):
         directory, _ = runs.follow("set-none", io.StringIO())
         store.create_run_directory(tmp_path, "later")
     assert (tmp_path / "latest").resolve() == directory
+
+
+@pytest.mark.parametrize(("seconds_per_turn", "turns"), [(1.0, 8), (3.0, 16)])
+def test_the_runs_wait_for_more_seeds_on_slow_cores(monkeypatch, seconds_per_turn, turns):
+    seeds = SimpleNamespace(updates=[])
+    monkeypatch.setattr(
+        overlap, "time", SimpleNamespace(monotonic=lambda: seconds_per_turn * len(seeds.updates))
+    )
+    with closing(OverlappingRuns(LocalPool(2), [])) as runs:
+        monkeypatch.setattr(runs, "_list_running", lambda kind: [seeds])
+        while runs._do_seeds_go_first():
+            seeds.updates.append("a turn")
+    assert len(seeds.updates) == turns
