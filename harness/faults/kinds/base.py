@@ -113,7 +113,7 @@ class FaultKind:
     """Words that a plan may use, each with the variant that it stands for."""
     has_adapter_variants: bool = False
     """The adapter names its variants, so such a word is no service. A need for "operations" implies it."""
-    reads_own_words: bool = False
+    reads_own_words: bool = field(default=False, kw_only=True)
     """Its nemesis splits an option's word itself, as in `request:error:pay`."""
     inject: NodeAction | None = None
     """For a simple kind, starts the fault on its nodes. `nemesis.simple` does the rest. With `cuts`, it only
