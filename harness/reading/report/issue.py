@@ -153,7 +153,7 @@ def render_issue(analysis: Analysis, variants: Sequence[str] = ()) -> str | None
     _add_variants(text, story, variants)
     text.add_heading("How often it repeats")
     text.add_paragraph(
-        *story.repeats or ["No rerun had fewer faults, so it is unknown which faults it needs."]
+        *story.repeats or ["This run was not repeated with fewer faults, so it is unknown which it needs."]
     )
     if run.repeats and len(run.repeats.sets) > 1:
         rows = [
