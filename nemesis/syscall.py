@@ -2,6 +2,7 @@
 
 The nemesis knows nothing about the system. It draws among the pairs of a call and a class of files that the
 victims' services have really made. Each pair is equally likely, however rare it is, until its faults miss.
+If the run's first faults all miss, frequent pairs are likelier until one hits, so that something is tested.
 A plan may name pairs instead, as in at="call:recovery sync wal/#.log". They then take turns.
 
 A fault has one of three phases:
@@ -70,6 +71,8 @@ _USUAL_CALLS: tuple[Call, ...] = ("write", "sync", "rename")
 """The calls that are worth waiting for although no node has made them yet, and that fail by default."""
 _PLACE = re.compile(rf"(?:({'|'.join(PHASES)}) )?({'|'.join(CAPABILITY_BY_CALL)}) (.{{1,4096}})")
 _ORDINAL_MAX = 100
+_FIRST_MISSES_MAX = 2
+"""After so many misses without any hit, a pair is drawn in proportion to its calls."""
 _SETUP_CALLS_MAX = 10
 """A call that each node has made more often than this before the first fault is part of its steady work."""
 
@@ -103,6 +106,8 @@ class SyscallNemesis:
         """The other calls before the first fault. They include the creation of tables, streams or queues."""
         self._misses: Counter[tuple[Call, str, bool]] = Counter()
         """The misses in a row of each call and file, with and without a restart."""
+        self._stopped_faults = 0
+        self._has_fired = False
         self._restarts: dict[asyncio.Task[None], bool] = {}
         """Each pending restart, and whether it has begun."""
         self._restart_error: str | None = None
@@ -224,6 +229,8 @@ class SyscallNemesis:
             of_setup = [pair for pair in seen if totals[pair] <= min(self._before_first_fault[pair], most)]
             for pair in of_setup:
                 weights[pair] /= len(of_setup)
+        if seen and not self._has_fired and self._stopped_faults >= _FIRST_MISSES_MAX:
+            weights = {pair: weights[pair] * totals[pair] for pair in seen}
         return random.choices([*weights], [*weights.values()])[0]
 
     def _count_calls_in_phase(self, counts: Sequence[FileCallCount], phase: str) -> Counter[tuple[Call, str]]:
@@ -303,6 +310,8 @@ class SyscallNemesis:
         own = {node for node in plans if cluster.has_syscall_fault(node)}
         outcomes = await asyncio.gather(*map(cluster.disarm_syscall_fault, plans))
         fired = {node: outcome for node, outcome in zip(plans, outcomes, strict=True) if outcome is not None}
+        self._stopped_faults += bool(plans)
+        self._has_fired |= bool(fired)
         for node, plan in plans.items():
             key = plan.call, plan.file, plan.absence is not None
             self._misses[key] = 0 if node in fired else self._misses[key] + 1

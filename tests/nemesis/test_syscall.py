@@ -266,3 +266,12 @@ def test_a_restarted_node_may_be_down_again_only_while_another_fault_kills(kind,
             await verifier.verify_fault("stop-kill", {"nodes": ["n1"]})
 
     run_on_probe(tmp_path, "syscall", scenario)
+
+
+@pytest.mark.parametrize(("has_fired", "least", "most"), [(False, 95, 100), (True, 10, 40)])
+def test_after_nothing_but_misses_the_frequent_calls_are_drawn(has_fired, least, most):
+    totals = Counter({("write", "log"): 2000, ("sync", "a"): 5, ("rename", "a"): 5, ("write", "a"): 5})
+    nemesis = SyscallNemesis(SYSCALL, ("write", "sync", "rename"))
+    nemesis._stopped_faults, nemesis._has_fired = 2, has_fired
+    drawn = [nemesis._draw_call_and_file(totals, "running", 3, Random(seed)) for seed in range(100)]
+    assert least <= drawn.count(("write", "log")) <= most
